@@ -6,13 +6,22 @@
 //
 // A script names the features of the plant, and lists what happens to it. After each event, an oracle
 // compares the archives with what the venue has sent. The oracle shares no rule with the program. A finding is a difference that
-// it reports, and shrinking reduces the script to what is needed to show it.
+// it reports, and shrinking reduces the script to what is needed to show it. A stored script may also expect an exact result.
 //
-//	go test ./cmd/internal/simulation                                   plays the scripts and some seeds
-//	MOLDTAPE_SEED=N go test ./cmd/internal/simulation -v -search 10m    plays new seeds, and counts what occurs
-//	go test ./cmd/internal/simulation -v -run Scripts/NAME -logs        shows the logs and verdicts of a script
+// A finding is unsafe, a needless failure, or waste. A search fails for an unsafe one, and for another one if its shrunk script
+// has a single ordinary fault. It prints the rest as rates. A regression is always a stored script, because a changed generator
+// draws another case from the same seed. The folder of a script says when it is played, and which findings it may have:
 //
-// The scripts in testdata/open show faults that are not fixed yet. Play them with -scripts testdata/open.
+//	testdata/quick          in each run                             none
+//	testdata                with MOLDTAPE_LONG                      none
+//	testdata/open           with MOLDTAPE_LONG                      exactly those of its lines "open"
+//	testdata/open/varying   with MOLDTAPE_LONG and MOLDTAPE_SEED    any of those
+//
+// These flags follow go test ./cmd/internal/simulation -v:
+//
+//	-run Scripts/NAME -logs       shows the logs and verdicts of a script in any of those folders
+//	-run Scripts -scripts DIR     plays the scripts of another folder, and shrinks their findings
+//	-run Promises -search 10m     plays new scripts from MOLDTAPE_SEED; see also -profile and -failfast
 //
 // The order of goroutines is not fixed. So a fault that needs a race may not show in each play of its script.
 //

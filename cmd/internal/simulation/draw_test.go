@@ -6,10 +6,26 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// A profile is a way to draw scripts.
+type profile string
+
+const (
+	// harsh draws resets and thin sessions far more often than they occur, because most faults hide there.
+	harsh profile = "harsh"
+
+	// realistic has a busy opening, each venue's own length of session, and at most one reset.
+	realistic profile = "realistic"
+)
+
+var profiles = []profile{harsh, realistic}
 
 // drawFeatures switches each feature on or off. It is more often on if the swarm touches it, and always if the swarm needs it.
 func drawFeatures(rng *rand.Rand, swarm []*kind) features {
@@ -52,7 +68,7 @@ func drawFeatures(rng *rand.Rand, swarm []*kind) features {
 
 // draw returns the script of a seed. It uses only some kinds of events, because a few kinds
 // meet each other more often than all would. See: Groce and others, "Swarm Testing", 2012.
-func draw(rng *rand.Rand) script {
+func draw(rng *rand.Rand, p profile) script {
 	var swarm []*kind
 	for oneIn := pick(rng, 2, 3, 5); len(swarm) < 2; {
 		swarm = slices.DeleteFunc(slices.Clone(kinds), func(*kind) bool { return rng.IntN(oneIn) != 0 })
@@ -84,7 +100,27 @@ func draw(rng *rand.Rand) script {
 			s.events = append(s.events, e)
 		}
 	}
+	switch {
+	case p == realistic:
+		s = s.madeRealistic()
+	case rng.IntN(4) == 0:
+		s = s.withSituation(rng)
+	}
 	s.sort()
+	return s
+}
+
+func (s script) madeRealistic() script {
+	s.features["busy"] = "150" // The rules for an early reset end at 100 messages.
+	delete(s.features, "week")
+	if s.features["feed"] == cme {
+		s.features["week"] = ""
+	}
+	isReset := func(e event) bool { return e.kind == "reset" }
+	if first := slices.IndexFunc(s.events, isReset); first >= 0 {
+		later := slices.DeleteFunc(s.events[first+1:], isReset)
+		s.events = s.events[:first+1+len(later)]
+	}
 	return s
 }
 
@@ -128,61 +164,28 @@ func (s script) drawEnd(rng *rand.Rand, begin moment) moment {
 	return min(begin+moment(1+rng.Int64N(longest.Milliseconds()/100))*100*time.Millisecond, s.end())
 }
 
-// shrink returns the shortest script that it can find for which fails is still true.
-func shrink(s script, fails func(script) bool) script {
-	for isSimpler := true; isSimpler; {
-		before := s.String()
-		for s.days() > 1 && fails(s.without("days")) { // Days cost the most time.
-			s = s.without("days")
-		}
-		for s.days() > 1 && fails(s.withoutFirstDay()) {
-			s = s.withoutFirstDay()
-		}
-		for size := (len(s.events) + 1) / 2; size > 0; size /= 2 {
-			for i := 0; i+size <= len(s.events); {
-				if shorter := (script{features: s.features, events: slices.Delete(slices.Clone(s.events), i, i+size)}); fails(shorter) {
-					s = shorter
-				} else {
-					i += size
-				}
+func TestDrawnScriptsAreValid(t *testing.T) {
+	for _, p := range profiles {
+		isDrawn := map[string]bool{}
+		for seed := range uint64(200) {
+			s := draw(envtest.Rand(seed, 98), p)
+			read, err := parseScript(s.String())
+			if err != nil || !maps.Equal(read.features, s.features) || !slices.Equal(read.events, s.events) {
+				t.Fatalf("%vis read as\n%v%v", s, read, err)
+			}
+			hasOwnSession := s.features.has("week") == (s.features["feed"] == cme)
+			isRealistic := s.features.has("busy") && hasOwnSession && strings.Count(s.String(), " reset ") <= 1
+			if p == realistic && !isRealistic {
+				t.Fatalf("this script is not realistic:\n%v", s)
+			}
+			for _, e := range s.events {
+				isDrawn[e.kind] = true
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(s.features)) {
-			if simpler := s.without(name); name != "days" && simpler.String() != s.String() && fails(simpler) {
-				s = simpler
+		for _, k := range kinds {
+			if !isDrawn[k.name] {
+				t.Errorf("the profile %s does not draw the event %s", p, k.name)
 			}
 		}
-		isSimpler = s.String() != before
 	}
-	return s
-}
-
-// without removes a feature or the last day, or replaces the feed by MoldUDP64.
-func (s script) without(name string) script {
-	s.features = maps.Clone(s.features)
-	switch name {
-	case "alone": // A second site is not simpler.
-	case "feed":
-		s.features[name] = mold
-		delete(s.features, "units")
-	case "days":
-		s.features[name] = fmt.Sprint(max(s.days()-1, 1))
-		s.events = slices.DeleteFunc(slices.Clone(s.events), func(e event) bool { return e.at >= s.end() })
-	default:
-		delete(s.features, name)
-		s.events = slices.DeleteFunc(slices.Clone(s.events), func(e event) bool { return kindNamed(e.kind).needs == name })
-	}
-	return s
-}
-
-func (s script) withoutFirstDay() script {
-	later := script{features: s.without("days").features}
-	for _, e := range s.events {
-		if e.at > dayLength {
-			e.at -= dayLength
-			e.until = max(e.until-dayLength, 0)
-			later.events = append(later.events, e)
-		}
-	}
-	return later
 }

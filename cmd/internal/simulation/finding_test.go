@@ -18,9 +18,9 @@ const (
 // severityOf lists only the harmless rules, so that a new rule is unsafe until somebody decides otherwise.
 func severityOf(rule string) severity {
 	switch rule {
-	case goodDaysPass:
+	case goodDaysPass, sitesConverge:
 		return needlessFailure
-	case writingStops:
+	case oneCopySuffices, writingStops:
 		return waste
 	}
 	return unsafe

@@ -18,9 +18,10 @@ import (
 // The oracle knows what the venue has sent, what each site has received, and what the operator has done.
 // It reads the archives as any user could, and takes from the program only messages and verdicts.
 
-// The rules of the oracle. Each finding names one.
+// The rules of the oracle. Each finding names one, and severityOf gives its kind.
 const (
 	completeIsTrue    = "wrong complete"
+	copyIsNoBetter    = "copy is better than its source"
 	bytesAreTrue      = "foreign bytes"
 	nothingIsLost     = "lost message"
 	archiveIsUsable   = "unreadable archive"
@@ -33,6 +34,7 @@ const (
 	sitesConverge     = "sites differ"
 	uploadsResume     = "bucket is behind"
 	goodDaysPass      = "good day fails"
+	oneCopySuffices   = "stored twice"
 	writingStops      = "endless writing"
 )
 
@@ -496,7 +498,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	if _, number, hasUnit := strings.Cut(report.Channel, "."); hasUnit {
 		_, _ = fmt.Sscan(number, &unit)
 	}
-	var lacking, repeated []*message
+	var lacking, repeated, wasted []*message
 	for m, isInHours := range s.owedMessages(l, c, day, report) {
 		stored := len(c.copies[m])
 		replayed := 1
@@ -509,8 +511,13 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		case stored == 0 && w.isUnprovable(s, m.packet):
 		case stored == 0, replayed == 0:
 			lacking = append(lacking, m)
-		case replayed > 1, c.isTwiceOn(report, m), stored > 1 && !w.mayBeOnTwoDates(m.packet.take):
+		case replayed > 1, c.isTwiceOn(report, m):
 			repeated = append(repeated, m)
+		case stored == 1, w.mayBeOnTwoDates(m.packet.take):
+		case c.isCompleteWithOtherCopy(report, m):
+			repeated = append(repeated, m)
+		default:
+			wasted = append(wasted, m)
 		}
 	}
 	if len(lacking) > 0 {
@@ -519,6 +526,25 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	if len(repeated) > 0 {
 		w.reportf(completeIsTrue, "%s: %s/%s is complete, but repeats %s", l.name, report.Channel, report.Date, describe(repeated))
 	}
+	if len(wasted) > 0 {
+		w.reportf(oneCopySuffices, "%s: another date repeats %s", l.name, describe(wasted))
+	}
+}
+
+// isCompleteWithOtherCopy reports whether a complete date lists a recording that has m, and that report does not list.
+// A second copy is mere waste only while no date passes --strict with it.
+func (c *content) isCompleteWithOtherCopy(report *verify.Day, m *message) bool {
+	hasOtherCopy := func(name string) bool {
+		return slices.Contains(c.copies[m], name) && !slices.Contains(report.Names, name)
+	}
+	for _, reports := range c.days {
+		for _, other := range reports {
+			if other.Verdict == store.Complete && slices.ContainsFunc(other.Names, hasOtherCopy) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // mayBeOnTwoDates reports whether a site had a reason to begin a second recording of a take on a later date.
@@ -624,7 +650,8 @@ func (s *site) signs(day int) map[watch][2]int {
 
 // checkRecovery lets the plant rest, and applies the rules that hold when all faults have ended.
 func (w *plant) checkRecovery() {
-	const recoveryTime, quietTime, longestAftermath = 3 * time.Minute, 70 * time.Second, 4 * time.Minute
+	const recoveryTime, quietTime = 3 * time.Minute, 70 * time.Second
+	const longestAftermath = 10 * time.Minute // A seal may be due only after the seven minutes of segment_time.
 	w.awaitCommands()
 	w.serveCallsUntil(w.now() + recoveryTime/2)
 	w.locked(w.repairAfterRestores)
@@ -644,11 +671,50 @@ func (w *plant) checkRecovery() {
 			})
 		}
 	}
+	contents := map[*site]*content{}
 	for _, s := range w.sites {
 		if c := s.check(thorough); c != nil {
+			contents[s] = c
 			w.locked(func() { s.checkHealed(c) })
 		}
 	}
+	if len(contents) == 2 {
+		for _, s := range w.sites {
+			w.locked(func() { s.checkCopiedDays(contents[s], contents[s.peer()]) })
+		}
+	}
+}
+
+// checkCopiedDays demands that a day which a site has only from its peer does not pass while it fails there.
+// The other rules cannot show that, because only the peer has had the sign of a loss or a restart.
+func (s *site) checkCopiedDays(ours, theirs *content) {
+	w := s.plant
+	for day := range w.days() {
+		our, their := worstOf(ours.days[day]), worstOf(theirs.days[day])
+		if our.Sound() && !their.Sound() && s.hasOnlyCopied(day) && s.isJudgedLikePeer(day) {
+			w.reportf(copyIsNoBetter, "%s: %s is %s, although it is %s at its only source", s.archive, dateOf(day), our, their)
+		}
+	}
+}
+
+// hasOnlyCopied reports whether the peer is the only source of a site for a day.
+func (s *site) hasOnlyCopied(day int) bool {
+	w := s.plant
+	hasReceived := slices.ContainsFunc(s.receipts, func(r *receipt) bool { return dayOf(r.sent) == day })
+	return !hasReceived && !w.features.has("server") && !w.hasImported
+}
+
+// isJudgedLikePeer reports whether both sites have the same hours and time, and the peer still has all that it has passed on of a day.
+func (s *site) isJudgedLikePeer(day int) bool {
+	peer := s.peer()
+	hasSameHours := len(s.allowedHours) == 1 && len(peer.allowedHours) == 1 && s.clockError+peer.clockError == 0
+	return hasSameHours && peer.losses == 0 && !peer.isDamaged && !peer.mayHavePruned(day)
+}
+
+func (s *site) mayHavePruned(day int) bool {
+	return slices.ContainsFunc(s.plant.venue.packets, func(p *packet) bool {
+		return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, s.mayDelete)
+	})
 }
 
 func (w *plant) awaitCommands() {
@@ -692,6 +758,9 @@ func (s *site) checkHealed(c *content) {
 		if !w.mustPass(day) || day < soundFrom { // Damage needs the command repair.
 			continue
 		}
+		if verdict == store.Unverified && w.hasUnprovedTime(day) {
+			continue
+		}
 		w.outcome.counts["verdicts that had to pass"]++
 		if !verdict.Sound() {
 			w.reportf(goodDaysPass, "%s: %s is %s", s.archive, dateOf(day), verdict)
@@ -711,7 +780,7 @@ func (s *site) checkHealed(c *content) {
 		}
 	}
 	if len(repeated) > 0 {
-		w.reportf(sitesConverge, "site %s still repeats %s", s.name, describe(repeated))
+		w.reportf(oneCopySuffices, "site %s still repeats %s", s.name, describe(repeated))
 	}
 	for m := range peer.inArchive.since {
 		if !c.isReadable[m] && !s.mayDelete(m) && !peer.mayDelete(m) {
@@ -753,13 +822,12 @@ func worstOf(reports []*verify.Day) store.Verdict {
 func (w *plant) mustPass(day int) bool {
 	packets := slices.DeleteFunc(slices.Clone(w.venue.packets), func(p *packet) bool { return dayOf(p.sent) != day })
 	for _, s := range w.sites {
-		mayBePruned := func(p *packet) bool { return slices.ContainsFunc(p.messages, s.mayDelete) }
 		for hours := range s.allowedHours {
 			if !w.hasTraded(packets, hours) { // No program can tell that from a wrong calendar.
 				return false
 			}
 		}
-		if s.clockError > 0 || slices.ContainsFunc(packets, mayBePruned) {
+		if s.clockError > 0 || s.mayHavePruned(day) {
 			return false
 		}
 	}

@@ -3,16 +3,15 @@ package simulation
 import (
 	"crypto/ed25519"
 	"encoding/pem"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,10 +22,8 @@ import (
 )
 
 var (
-	search  = flag.Duration("search", 0, "Play new seeds for this time.")
 	trace   = flag.Bool("logs", false, "Print the events, the output of all commands, and the verdicts.")
-	shrinks = flag.Bool("shrink", true, "Reduce the script of each finding.")
-	scripts = flag.String("scripts", "testdata", "The folder of the scripts to play.")
+	scripts = flag.String("scripts", "", "Play the scripts of this folder, and not the stored ones.")
 )
 
 // keyFile signs the statements of all sites.
@@ -68,6 +65,10 @@ func playInBubble(t *testing.T, s script, trace io.Writer) (o outcome) {
 	return o
 }
 
+func quietPlayer(t *testing.T) func(script) outcome {
+	return func(s script) outcome { return playInBubble(t, s, io.Discard) }
+}
+
 func traceOutput() io.Writer {
 	if *trace {
 		return os.Stdout
@@ -75,11 +76,32 @@ func traceOutput() io.Writer {
 	return io.Discard
 }
 
-// Each script in testdata has once found a fault.
+// The scripts in testdata must have no finding. Those in testdata/quick are also played by an ordinary run.
 func TestScripts(t *testing.T) {
-	names, _ := filepath.Glob(filepath.Join(*scripts, "*.txt")) // The pattern is valid.
-	if len(names) == 0 {
-		t.Fatalf("the folder %s has no file NAME.txt", *scripts)
+	if *scripts != "" {
+		playFolder(t, *scripts, always, checkClean)
+		return
+	}
+	playFolder(t, "testdata/quick", always, checkClean)
+	playFolder(t, "testdata", envtest.LongOnly, checkClean)
+}
+
+// The scripts in testdata/open show what is not fixed, and state their findings.
+func TestOpenScripts(t *testing.T) {
+	if *scripts != "" {
+		t.Skip("-scripts names other scripts")
+	}
+	playFolder(t, "testdata/open", envtest.LongOnly, checkOpen)
+	playFolder(t, "testdata/open/varying", envtest.ExploreOnly, checkVarying)
+}
+
+func always(*testing.T) {}
+
+// playFolder plays each script of a folder as a subtest. maySkip does not apply with -logs, which is for one chosen script.
+func playFolder(t *testing.T, dir string, maySkip func(*testing.T), check func(script, outcome) error) {
+	names, _ := filepath.Glob(filepath.Join(dir, "*.txt")) // The pattern is valid.
+	if len(names) == 0 && !strings.HasPrefix(dir, "testdata/open") {
+		t.Fatalf("the folder %s has no file NAME.txt", dir)
 	}
 	for _, name := range names {
 		t.Run(strings.TrimSuffix(filepath.Base(name), ".txt"), func(t *testing.T) {
@@ -90,74 +112,81 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if isChosen := *trace || *scripts != "testdata"; s.days() > 1 && !isChosen {
-				envtest.LongOnly(t)
+			if !*trace {
+				maySkip(t)
 			}
-			if o := playInBubble(t, s, traceOutput()); len(o.findings) > 0 {
-				report(t, s, o.findings[0])
-			}
-		})
-	}
-}
-
-func TestPlantKeepsItsPromises(t *testing.T) {
-	var mu sync.Mutex
-	counts := map[string]int{}
-	began := time.Now()
-	t.Cleanup(func() {
-		t.Logf("%.0f days a minute", float64(counts["days"])/time.Since(began).Minutes())
-		for _, name := range slices.Sorted(maps.Keys(counts)) {
-			t.Logf("%8d %s", counts[name], name)
-		}
-	})
-	playSeed := func(seed uint64) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			s := draw(envtest.Rand(seed, 98))
 			o := playInBubble(t, s, traceOutput())
-			if len(o.findings) > 0 {
-				o.counts["finding: "+o.findings[0].rule]++
-				report(t, s, o.findings[0])
+			for _, f := range o.findings {
+				t.Log(f)
+				mayShrink := *scripts != "" && len(s.sequel) == 0 // An expectation holds only for its own events.
+				if mayShrink && *shrinks && !*trace {
+					t.Logf("it can be reduced to:\n%v", example{s, f}.shrunk(quietPlayer(t)))
+				}
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			for name, n := range o.counts {
-				counts[name] += n
-			}
-		})
-	}
-	const workers = 2
-	seeds := uint64(envtest.Size(50, 2))
-	var playing sync.WaitGroup
-	for first := range uint64(workers) {
-		playing.Go(func() {
-			for seed := first; seed < seeds && *search == 0 || time.Since(began) < *search; seed += workers {
-				playSeed(seed)
+			if err := check(s, o); err != nil {
+				t.Errorf("%s: %v", name, err)
 			}
 		})
 	}
-	playing.Wait()
 }
 
-func report(t *testing.T, s script, f *finding) {
-	if *shrinks && !*trace {
-		s = shrink(s, func(shorter script) bool {
-			again := playInBubble(t, shorter, io.Discard).finding(f.rule)
-			if again == nil {
-				return false
-			}
-			f = again
-			return true
-		})
+func checkClean(s script, o outcome) error {
+	switch {
+	case len(o.findings) > 0:
+		return errors.New("it has findings; the flag -logs shows the events and verdicts")
+	case len(s.open) > 0:
+		return errors.New(`it has no finding, so delete its lines "open"`)
 	}
-	t.Errorf("this script fails; as testdata/NAME.txt, it is played by -v -run Scripts/NAME -logs:\n# %v\n%v", f, s)
+	return nil
 }
 
-func TestScriptIsReadAsItIsPrinted(t *testing.T) {
-	for seed := range uint64(200) {
-		s := draw(envtest.Rand(seed, 98))
-		read, err := parseScript(s.String())
-		if err != nil || !maps.Equal(read.features, s.features) || !slices.Equal(read.events, s.events) {
-			t.Fatalf("%vis read as\n%v%v", s, read, err)
+// checkOpen demands exactly the stated findings.
+func checkOpen(s script, o outcome) error {
+	if len(o.findings) == 0 {
+		return errors.New(`it has no finding any more; delete its lines "open", and move it to testdata`)
+	}
+	if len(o.findings) < len(s.open) {
+		return fmt.Errorf("it has fewer findings than the stated ones, %q", s.open)
+	}
+	return checkVarying(s, o)
+}
+
+// checkVarying allows any of the stated findings, except a failed expectation.
+func checkVarying(s script, o outcome) error {
+	for _, f := range o.findings {
+		if f.rule == asExpected {
+			return errors.New("an expectation has failed")
+		}
+		if !slices.Contains(s.open, f.name()) {
+			return fmt.Errorf("it has a finding that it does not state with the line %q", "open "+f.name())
+		}
+	}
+	return nil
+}
+
+func TestResultMustBeTheStatedOne(t *testing.T) {
+	lost, twice := &finding{rule: nothingIsLost}, &finding{rule: oneCopySuffices}
+	const open = "open waste: stored twice\n"
+	for _, c := range []struct {
+		lines                      string
+		findings                   []*finding
+		isClean, isOpen, isVarying bool
+	}{
+		{lines: "", isClean: true, isVarying: true},
+		{lines: "", findings: []*finding{twice}},
+		{lines: open, isVarying: true},
+		{lines: open, findings: []*finding{twice}, isOpen: true, isVarying: true},
+		{lines: open, findings: []*finding{lost}},
+		{lines: open, findings: []*finding{twice, lost}},
+		{lines: open + "open unsafe: lost message\n", findings: []*finding{twice}, isVarying: true},
+		{lines: "open unsafe: expectation\n", findings: []*finding{{rule: asExpected}}},
+	} {
+		s, err := parseScript("plant days=1 feed=moldudp64\n" + c.lines)
+		must(err)
+		o := outcome{findings: c.findings}
+		got := [...]bool{checkClean(s, o) == nil, checkOpen(s, o) == nil, checkVarying(s, o) == nil}
+		if want := [...]bool{c.isClean, c.isOpen, c.isVarying}; got != want {
+			t.Errorf("%q with %v passes as a clean, open and varying script: %v, want %v", c.lines, c.findings, got, want)
 		}
 	}
 }

@@ -124,6 +124,41 @@ func (s *site) blindSpotOf(p *packet) (b blindSpot, isMissed bool) {
 	return b, true
 }
 
+// hasUnprovedTime reports whether the packets of all sites leave a part of the hours of a day without a proof.
+// Such a day must be unverified, even if it has all messages.
+func (w *plant) hasUnprovedTime(day int) bool {
+	morning := moment(day) * dayLength
+	earlier := map[int]*packet{} // by unit
+	for _, p := range w.venue.packets {
+		before := earlier[p.take.unit]
+		earlier[p.take.unit] = p
+		if before == nil || before.sent < morning+opens || before.sent >= morning+closes {
+			continue
+		}
+		if isUnconfirmedReset(before, p) || w.isEndInOutage(p) {
+			return true
+		}
+	}
+	return false
+}
+
+// isUnconfirmedReset reports whether a take begins without a link to the one before it, and has no message on that day.
+// Its heartbeats could then be those of a standby, while the messages of the earlier take are lost.
+func isUnconfirmedReset(before, after *packet) bool {
+	isLinked := len(before.messages) == 0 && before.sender == after.sender
+	hasMessage := len(after.take.messages) > 0 && dayOf(after.take.messages[0].packet.sent) == dayOf(after.sent)
+	return before.take != after.take && !isLinked && !hasMessage
+}
+
+// isEndInOutage reports whether p ends its take, and no site has received a packet near that time.
+// A repeated end does not show when the take has ended, or that no other one has followed.
+func (w *plant) isEndInOutage(p *packet) bool {
+	const threeHeartbeats = 3 * time.Second
+	isNear := func(r *receipt) bool { return r.take == p.take && (r.sent-p.sent).Abs() <= threeHeartbeats }
+	hasWitness := slices.ContainsFunc(w.sites, func(s *site) bool { return slices.ContainsFunc(s.receipts, isNear) })
+	return p.sent == p.take.endedAt && !hasWitness
+}
+
 func TestManualListsWhatNoPacketCanShow(t *testing.T) {
 	manual, err := os.ReadFile("../../manual/10-compliance.md")
 	must(err)
