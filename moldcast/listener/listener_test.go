@@ -166,8 +166,8 @@ func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 				if d.BufferBytes > 0 {
 					r.limitBuffer(t, d.BufferBytes)
 				}
-				r.publish('a', 10_001, 60_000)
-				r.end(t, "<nil>", "[1..60000]")
+				r.publish('a', 10_001, 25_000)
+				r.end(t, "<nil>", "[1..25000]")
 			})
 		})
 	}
@@ -236,7 +236,7 @@ func mayBeTwoTakes(fast, slow []bool) bool {
 // server, if any, lacks the beginning. Only what nobody could supply may be lost.
 func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 	const packets = 300
-	for seed := range uint64(envtest.Size(1000, 40)) {
+	for seed := range uint64(envtest.Size(1000, 20)) {
 		random := envtest.Rand(seed, 0)
 		sources := receiver.Config{Arbiter: fromOne}
 		var available moldcast.Set

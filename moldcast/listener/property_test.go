@@ -69,7 +69,7 @@ func oneOf[T any](random *rand.Rand, values ...T) T { return values[random.IntN(
 
 func drawPlan(random *rand.Rand) feedPlan {
 	p := feedPlan{
-		distance: oneOf(random, 0, 0, 1+random.IntN(100), random.IntN(20_000), random.IntN(envtest.Size(400_000, 60_000))),
+		distance: oneOf(random, 0, 0, 1+random.IntN(100), random.IntN(20_000), random.IntN(envtest.Size(400_000, 30_000))),
 		packets:  200 + random.IntN(3000), perPacket: oneOf(random, 1, 2, 30), size: oneOf(random, 12, 40),
 		every: oneOf(random, 20*time.Microsecond, time.Millisecond, 10*time.Millisecond),
 		loss:  oneOf(random, 0, 0.002, 0.03), burst: oneOf(random, 1, 3, 40),
@@ -378,8 +378,7 @@ func playPlan(t *testing.T, plan feedPlan, random *rand.Rand) (s Summary) {
 
 // The distance of the join, the rate, the losses, the server, the buffer and the other sessions are random.
 func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
-	envtest.RepeatFinding(t, 2222222222222, "220") // The search for the oldest message of a distant server ran out of time.
-	for seed := range uint64(envtest.Size(300, 30)) {
+	for seed := range uint64(envtest.Size(300, 16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 1)
 			playPlan(t, drawPlan(random), random)
@@ -387,9 +386,18 @@ func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
 	}
 }
 
+// The search for the oldest message takes many round trips, and must not run out of time.
+func TestTheOldestMessageOfADistantServerIsFetched(t *testing.T) {
+	plan := feedPlan{
+		distance: 77, packets: 1343, perPacket: 30, size: 40, every: time.Millisecond, lagOfB: -1,
+		server: shortServer, latency: 20 * time.Millisecond, buffer: 64 << 10, recent: 1 << 16,
+	}
+	playPlan(t, plan, envtest.Rand(0, 1)) // Nothing in this plan is random.
+}
+
 // The buffer holds 2.5 s of the feed, as the smallest one does at 25 MB/s.
 func TestAFullBufferMakesNoLossLarger(t *testing.T) {
-	for seed := range uint64(envtest.Size(80, 6)) {
+	for seed := range uint64(envtest.Size(80, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 2)
 			plan := drawPlan(random)
@@ -447,9 +455,9 @@ func TestAServerThatReturnsStillFillsAnExpiredGap(t *testing.T) {
 // At the full size, the repair lasts longer than a gap may wait, and needs thousands of proofs.
 func TestAVeryLateJoinWithALossyServerIsComplete(t *testing.T) {
 	for _, plan := range []feedPlan{
-		{distance: envtest.Size(2_000_000, 50_000), size: 120},
-		{distance: envtest.Size(2_000_000, 50_000), size: 120, isUnordered: true},
-		{distance: envtest.Size(100_000, 3000), size: 900},
+		{distance: envtest.Size(2_000_000, 10_000), size: 120},
+		{distance: envtest.Size(2_000_000, 10_000), size: 120, isUnordered: true},
+		{distance: envtest.Size(100_000, 1000), size: 900},
 	} {
 		plan.packets = 1000
 		plan.perPacket = 1

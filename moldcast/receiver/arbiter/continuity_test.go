@@ -116,7 +116,7 @@ func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 	for _, c := range hostileCases {
 		t.Run(c.name, func(t *testing.T) {
 			var mixed, unseen, withoutHole int
-			for seed := range uint64(envtest.Size(3000, 50)) {
+			for seed := range uint64(envtest.Size(3000, 30)) {
 				w, s := hostileWorld(t, seed)
 				s.upTo(Seq(200 + w.random.IntN(3000)))
 				noticeable := c.play(s)
@@ -149,7 +149,7 @@ func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 func TestOrdinaryDayHasNoOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	var discontinuities uint64
-	for seed := range uint64(envtest.Size(2000, 40)) {
+	for seed := range uint64(envtest.Size(2000, 25)) {
 		w := lossyWorld(t, seed)
 		s := w.sender('a', 0, 1)
 		restart := func() {

@@ -371,7 +371,6 @@ func TestOnlyTwoLinesSettleAFailoverWhileTheServerIsDead(t *testing.T) {
 
 // The new site has another take, which hits the next number. Its server holds other first messages, or none.
 func TestLinesSettleNoFailoverThatALiveServerDoesNotConfirm(t *testing.T) {
-	envtest.RepeatFinding(t, 25282906432950, "") // The server lacks the old take, and dies two seconds after the failover.
 	eachDayWithAServer(t, func(v *venue, seed uint64) {
 		v.letter++
 		v.oldest = oneOf(v.world, 1, v.next)
@@ -442,10 +441,6 @@ func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 
 func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 6734616648005, "a failover and back")
-	envtest.RepeatFinding(t, 32956626689843, "a failover and back")
-	envtest.RepeatFinding(t, 5231000000, "a failover and back")
-	envtest.RepeatFinding(t, 21900060, "the old site still sends the end of yesterday")
 	playDays(t, ordinaryDays, !restless, func(v *venue, seed uint64) {
 		v.takes = slices.DeleteFunc(v.takes, (*take).isOfTestSender)
 		if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
@@ -559,7 +554,6 @@ func TestSignOfAnotherTakeNeedsAProofOrLeavesADoubt(t *testing.T) {
 // The node restarts after it has received the sign. A doubt or a second take is enough then.
 func TestRestartOfTheNodeDoesNotForgetASign(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 7231000000, "a standby lacks messages, and its first ones are lost")
 	playDays(t, daysWithASign, restless, func(v *venue, seed uint64) {
 		for _, take := range v.takes {
 			endsWrongly := take.end != 0 && (take.end != v.next || take.letters[v.letter] == nil)

@@ -21,7 +21,7 @@ import (
 
 // TestRules runs the scripts in testdata. The command "new" starts with an empty
 // archive, and "then" continues. The argument "quiet" hides requests and repairs.
-// With "offline", the packets are from files.
+// With "offline", the packets are from files. "jitter=N" selects other pauses between the retries.
 //
 //	A 1..100 [x] [host=N] [port=N] [session=S]
 //	                     packets of 10 messages on line A, 0.2 ms apart
@@ -33,6 +33,9 @@ import (
 //	next-file D          a file ends, and the next one begins at the time D
 //	server I x 1..100    source I holds these messages
 //	server-time D        the sources have received them at the time D
+//	server-restart 5..9  the sources hold the next letter from message 9 on, and report that range as a discontinuity
+//	drop I N             the next request to source I that begins at N is lost
+//	at D [COMMAND]       time passes until D after the beginning; the packets of the command follow without pauses
 //	wait D, skip D       time passes, with or without the timers
 //	stop, kill, start    the node
 //	state                prints whether packets wait, and which lines contradict
@@ -61,7 +64,10 @@ func TestRules(t *testing.T) {
 
 func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	var servers, streams int
-	for key, value := range map[string]any{"servers": &servers, "streams": &streams, "from": (*uint64)(&cfg.From), "budget": &cfg.Gap.Timeout} {
+	for key, value := range map[string]any{
+		"servers": &servers, "streams": &streams, "lines": &cfg.Lines, "from": (*uint64)(&cfg.From),
+		"budget": &cfg.Gap.Timeout, "jitter": &cfg.Gap.Seed,
+	} {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
@@ -98,6 +104,15 @@ func parseRange(s string) (r Range) {
 }
 
 func (w *world) execute(words []string) {
+	pause := 2 * latency // after each packet
+	if words[0] == "at" {
+		at, _ := time.ParseDuration(words[1])
+		w.wait(max(at-w.now.Sub(1), 0))
+		words, pause = words[2:], 0
+	}
+	if len(words) == 0 {
+		return
+	}
 	d, _ := time.ParseDuration(words[len(words)-1])
 	switch words[0] {
 	case "wait":
@@ -126,8 +141,14 @@ func (w *world) execute(words []string) {
 		w.serverTime = epoch + moldcast.Stamp(d)
 	case "server":
 		w.servers[words[1][0]-'0'] = server{words[2][0], parseRange(words[3])}
+	case "server-restart":
+		w.declared = []Range{parseRange(words[1])}
+		w.restart = w.declared[0].Next - 1
+	case "drop":
+		first, _ := strconv.Atoi(words[2])
+		w.drops = append(w.drops, drop{int(words[1][0] - '0'), Seq(first)})
 	default:
-		w.sendWords(words)
+		w.sendWords(words, pause)
 	}
 }
 
@@ -139,7 +160,7 @@ func (w *world) logState() {
 	w.logf("undecided=%v contradicts: A=%v B=%v", undecided, w.arbiter.Contradicts(0), w.arbiter.Contradicts(1))
 }
 
-func (w *world) sendWords(words []string) {
+func (w *world) sendWords(words []string, pause time.Duration) {
 	p, letter, r := packet(int(words[0][0]-'A'), 1, 0, Range{}), byte('a'), Range{}
 	var untimed, answer bool
 	for _, word := range words[1:] {
@@ -179,7 +200,7 @@ func (w *world) sendWords(words []string) {
 		} else {
 			w.offer(p)
 		}
-		w.wait(2 * latency)
+		w.wait(pause)
 	}
 }
 

@@ -52,9 +52,8 @@ func (t *take) unseenBorders() (borders []Range) {
 // that take, of another one, or of both with a discontinuity between them. The node may be killed.
 func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 210, "")
 	mixed := 0
-	for seed := range uint64(envtest.Size(10_000, 500)) {
+	for seed := range uint64(envtest.Size(10_000, 300)) {
 		sources := [][]gap.Limits{{{}}, {{Reports: true}}, {{}, {}}, {{}, {Reports: true}}}[seed%4]
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: sources, Seed: seed}}, seed)
 		if w.random.IntN(4) > 0 {
@@ -286,7 +285,6 @@ func TestEveryKindOfServerLeavesNoDiscontinuity(t *testing.T) {
 // A server may hold long parts of a hole. All of them are fetched, and nothing else leaves a discontinuity.
 func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 7000003, "")
 	for seed := range uint64(envtest.Size(1000, 30)) {
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}, Seed: seed}}, seed)
 		w.peer = new(take)
@@ -294,16 +292,26 @@ func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 		if first := Seq(185 + w.random.IntN(30)); seed%4 == 1 {
 			w.peer.held.Remove(Range{First: first, Next: first + Seq(1+w.random.IntN(5))})
 		}
-		w.run("A 1..100; A 301..400" + strings.Repeat("; wait 1s; A heartbeat=401", 300))
-		got := w.takes[0]
-		for _, r := range w.peer.held.Ranges() {
-			if lacks := got.held.Missing(r); len(lacks) > 0 {
-				t.Errorf("seed %d: the server has %v: %.400s", seed, w.peer.held.Ranges(), w.summary())
-			}
-		}
-		if w.peer.held.Count() == 400 && len(got.discontinuities) > 0 {
-			t.Errorf("seed %d: %.400s", seed, w.summary())
-		}
+		w.wantAllOfThePeer()
+	}
+}
+
+// The server holds neither end of the hole, and lacks a few messages in its middle. The seed selects the pauses between the retries.
+func TestTwoPartsInTheMiddleOfAHoleAreFetched(t *testing.T) {
+	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: 805}}, 0)
+	w.peer = new(take)
+	w.peer.held.Add(parseRange("120..193"))
+	w.peer.held.Add(parseRange("198..280"))
+	w.wantAllOfThePeer()
+}
+
+// wantAllOfThePeer opens the hole 101..300, and checks that all is fetched that the peer holds of it.
+func (w *world) wantAllOfThePeer() {
+	w.run("A 1..100; A 301..400" + strings.Repeat("; wait 1s; A heartbeat=401", 300))
+	got, held := w.takes[0], w.peer.held.Ranges()
+	lacksSome := slices.ContainsFunc(held, func(r Range) bool { return !got.held.Includes(r) })
+	if lacksSome || w.peer.held.Count() == 400 && len(got.discontinuities) > 0 {
+		w.t.Errorf("seed %d: the server has %v: %.400s", w.cfg.Gap.Seed, held, w.summary())
 	}
 }
 

@@ -99,6 +99,22 @@ type world struct {
 
 	distance time.Duration    // is added to the round trip of the servers
 	ignores  func(Range) bool // if set, the servers ignore these requests
+	drops    []drop           // requests that will be lost, each one once
+}
+
+// A drop names a request by its source and its first message.
+type drop struct {
+	source int
+	first  Seq
+}
+
+// isDropped reports whether r is one of w.drops, and removes it from them.
+func (w *world) isDropped(r fill.Request) bool {
+	i := slices.Index(w.drops, drop{r.Source, r.First})
+	if i >= 0 {
+		w.drops = slices.Delete(w.drops, i, i+1)
+	}
+	return i >= 0
 }
 
 type event struct {
@@ -175,7 +191,7 @@ func (w *world) poll() {
 		}
 		w.datagrams++
 		w.logf("%s %v from %d", map[bool]string{false: "request", true: "check"}[r.Check], r.Range, r.Source)
-		isIgnored := w.ignores != nil && w.ignores(r.Range)
+		isIgnored := w.isDropped(r) || w.ignores != nil && w.ignores(r.Range)
 		if a := w.arbiter; w.random.Float64() >= w.requestLoss && !isIgnored {
 			w.after(2*latency+w.distance, func() { w.answer(a, r) })
 		}

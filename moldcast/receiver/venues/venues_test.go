@@ -249,21 +249,28 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 // The address of the venue also sends another channel or day. Whenever that hits a gap, and whichever
 // packets are lost, no foreign message is stored without a doubt.
 func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
-	envtest.RepeatFinding(t, 6734616648005, "19")
+	type foreignCase struct {
+		loseEvery int64        // 1 loses all answers to our own requests, and 0 none
+		delayMS   int          // from the gap to the three packets that fill it
+		foreign   moldcast.Seq // which of them is foreign, from 0
+	}
+	cases := []foreignCase{{loseEvery: 1, delayMS: 2822, foreign: 1}} // Nothing in that batch repeats a stored message.
 	for seed := range uint64(envtest.Size(20, 1)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		random := envtest.Rand(seed, 36)
+		cases = append(cases, foreignCase{int64(seed % 2), random.IntN(2)*random.IntN(3000) + 5, moldcast.Seq(random.IntN(3))})
+	}
+	for _, c := range cases {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			each(t, groupFeeds, func(w *world) {
-				random := envtest.Rand(seed, 36)
 				w.start()
 				w.gap(1, time.Second)
-				w.loseEvery.Store(int64(seed % 2))
+				w.loseEvery.Store(c.loseEvery)
 				missing := w.next
 				w.lose(3)
 				w.step(false)
-				time.Sleep(time.Duration(random.IntN(2)*random.IntN(3000)+5) * time.Millisecond)
-				foreign := missing + moldcast.Seq(random.IntN(3))
+				time.Sleep(time.Duration(c.delayMS) * time.Millisecond)
 				for q := missing; q < missing+3; q++ {
-					if q == foreign {
+					if q == missing+c.foreign {
 						w.take = 1
 					}
 					must(w.group.Send([][]byte{w.packet(1, q, true)}))
@@ -272,7 +279,7 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 				w.run(10 * time.Second)
 				w.loseEvery.Store(0)
 				w.run(40 * time.Second)
-				if seed%2 == 0 || w.archive.Resident().Views()[0].DiscontinuitiesIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
+				if c.loseEvery == 0 || w.archive.Resident().Views()[0].DiscontinuitiesIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
 					w.holes() // This compares each message.
 				}
 			})
