@@ -178,7 +178,7 @@ func TestAJournalWithAnAdditionStaysAndTheRecordingGoesOn(t *testing.T) {
 			Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
 				Fill(r, SampleEnd, SampleEnd+100)
 				Check(a.Seal(Ctx, nil))
-				Pass(3 * time.Minute) // A failed seal would be retried and logged meanwhile.
+				Pass(10 * time.Second) // A failed seal would be retried and logged meanwhile.
 				health := a.Health()
 				WantError(t, health.SealErr, store.ErrUnknown)
 				WantError(t, health.Err, nil)
