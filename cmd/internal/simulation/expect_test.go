@@ -60,12 +60,13 @@ var facts = map[string]func(*inspection) any{
 	"blind":          (*inspection).causesOfBlindness,
 
 	// These concern the whole archive.
-	"recordings":  func(i *inspection) any { return len(i.all.Infos()) },
-	"redundant":   func(i *inspection) any { return len(i.views(true)) },
-	"witnesses":   func(i *inspection) any { return len(i.witnesses()) },
-	"offsets":     (*inspection).offsets,
-	"keeps_times": (*inspection).keepsTimes,
-	"unproved":    (*inspection).unprovedDays,
+	"recordings":     func(i *inspection) any { return len(i.all.Infos()) },
+	"redundant":      func(i *inspection) any { return len(i.views(true)) },
+	"never_recorded": (*inspection).neverRecorded,
+	"witnesses":      func(i *inspection) any { return len(i.witnesses()) },
+	"offsets":        (*inspection).offsets,
+	"keeps_times":    (*inspection).keepsTimes,
+	"unproved":       (*inspection).unprovedDays,
 }
 
 func isLacking(copies int) bool  { return copies == 0 }
@@ -103,6 +104,15 @@ func (i *inspection) views(isRedundant bool) (views []*store.View) {
 		}
 	}
 	return views
+}
+
+// neverRecorded counts the messages before late joins that are no holes.
+func (i *inspection) neverRecorded() any {
+	var count uint64
+	for _, info := range i.all.Infos() {
+		count += info.NeverRecorded
+	}
+	return count
 }
 
 func (i *inspection) witnesses() (all []store.Witness) {
