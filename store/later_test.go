@@ -185,7 +185,7 @@ func TestAJournalWithAnAdditionStaysAndTheRecordingGoesOn(t *testing.T) {
 				Equal(t, "journals that wait for a seal", health.Unsealed, 0)
 			})
 			wantOneLine(t, log, "/a/"+name, cause, "upgrade moldtape")
-			Equal(t, "the journal", d.Read(name), content)
+			Equal(t, "the journal is unchanged", bytes.Equal(d.Read(name), content), true)
 			v := Must(d.Reader().LoadOne(Day1, store.FilesOnly))
 			Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, SampleEnd+100)})
 			Equal(t, "segments", len(v.Segments()), 3)
@@ -207,7 +207,7 @@ func TestRetentionDeletesAroundARefusedJournal(t *testing.T) {
 
 	const dryRun = false
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: 0}, dryRun, "test"))
-	Equal(t, "the journal", d.Read(name), content)
+	Equal(t, "the journal is unchanged", bytes.Equal(d.Read(name), content), true)
 	Equal(t, "messages", ReadAll(t, Must(d.Reader().LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{inJournal})
 	Equal(t, "faults", d.Verify().Faults, nil)
 }

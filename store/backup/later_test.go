@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -27,7 +28,8 @@ func TestFilesWithAdditionsAreBackedUpAndRestoredUnchanged(t *testing.T) {
 	Equal(t, "a note names the file", strings.Contains(fmt.Sprint(r.Notes), "archive.json is copied unchanged"), true)
 	Equal(t, "messages", messagesIn(t, d, "/r", Day1), []moldcast.Range{Between(1, SampleEnd+100)})
 	for _, name := range []string{disk.IdentityFile, journal} {
-		Equal(t, name, formattest.ReadFile(disk.Dir{FS: d.MemFS, Root: "/r"}, name), d.Read(name))
+		restored := formattest.ReadFile(disk.Dir{FS: d.MemFS, Root: "/r"}, name)
+		Equal(t, name+" is unchanged", bytes.Equal(restored, d.Read(name)), true)
 	}
 }
 
