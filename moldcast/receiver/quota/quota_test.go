@@ -89,6 +89,23 @@ func TestWhatEndsTheAccess(t *testing.T) {
 	}
 }
 
+func TestCancelGivesBackOnlyWhatWasCounted(t *testing.T) {
+	a := quota.Account{Limits: quota.Limits{PerDay: 1, Logins: 1}}
+	wantAccess := func(when string, request, login gap.Access) {
+		t.Helper()
+		if r, l := a.Access(start, quota.Request, false), a.Access(start, quota.Login, false); r != request || l != login {
+			t.Errorf("%s: a request is %d, and a login %d", when, r, l)
+		}
+	}
+	a.Count(start, quota.Request)
+	a.Count(start, quota.Login)
+	a.Cancel(quota.Request)
+	wantAccess("after a cancelled request", gap.Granted, gap.Spent)
+	a.Cancel(quota.Request)
+	a.Count(start, quota.Request)
+	wantAccess("after a needless cancellation and one request", gap.Spent, gap.Spent)
+}
+
 func TestEachDamageIsFound(t *testing.T) {
 	var a quota.Account
 	a.Count(start, quota.Request)

@@ -58,6 +58,21 @@ func TestPeriodOfADate(t *testing.T) {
 	}
 }
 
+// Callers compare descriptions to learn whether the hours of a date have changed.
+func TestDescriptionOfADateNamesOnlyItsOwnHoliday(t *testing.T) {
+	const week = "Mon-Fri 09:30-16:00 UTC"
+	calendar := calendarOf(t, week, "2026-11-27 13:00", "2026-12-25")
+	for date, want := range map[string]string{
+		"2026-11-26": week,
+		"2026-11-27": week + ", holiday 2026-11-27 13:00",
+		"2026-12-25": week + ", holiday 2026-12-25",
+	} {
+		if got := calendar.Describe(date); got != want {
+			t.Errorf("%s: got %q, want %q", date, got, want)
+		}
+	}
+}
+
 func TestWrongHoursAreExplained(t *testing.T) {
 	for text, want := range map[string]string{
 		"Mon-Fri 09:30-16:00":                 "time zone",

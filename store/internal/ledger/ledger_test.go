@@ -137,6 +137,28 @@ func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
 	}
 }
 
+func TestOnlyALostBeginningConcernsTheDateOfTheFirstHeartbeat(t *testing.T) {
+	announced := ledger.Announcement{Since: 7, Next: 1, Time: 7}
+	for _, c := range []struct {
+		name   string
+		facts  ledger.Facts
+		stored moldcast.Range
+		want   moldcast.Stamp
+	}{
+		{"all is stored", ledger.Facts{WantedFrom: 1}, Between(1, 10), 0},
+		{"a chosen late join", ledger.Facts{WantedFrom: 5}, Between(5, 10), 0},
+		{"only heartbeats", ledger.Facts{WantedFrom: 1, AnnouncedNext: 1}, moldcast.Range{}, 0},
+		{"message 1 is lost", ledger.Facts{WantedFrom: 1}, Between(2, 10), announced.Since},
+		{"all is lost", ledger.Facts{WantedFrom: 1, AnnouncedNext: 10}, moldcast.Range{}, announced.Since},
+	} {
+		l := ledger.Ledger{Facts: c.facts}
+		if !c.stored.Empty() {
+			l.AddHeld(timed(c.stored))
+		}
+		Equal(t, c.name, l.LossTimes(announced).From, c.want)
+	}
+}
+
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
 	l := ledger.Ledger{Facts: ledger.Facts{End: 10, AnnouncedNext: 15}}
 	l.AddHeld(timed(Between(1, 10)))
