@@ -31,7 +31,6 @@ var (
 	keyAfterWord = regexp.MustCompile(`\b(?:[Tt]he|its|no) keys? ([a-z_]+)\b`)
 	snakeCase    = regexp.MustCompile(`(?:^|[ (` + "`" + `])([a-z]+(?:_[a-z]+)+)(?:[,;:.)` + "`" + `]?(?: |$))`)
 
-	mayAdvise   = regexp.MustCompile(`--|moldtape | keys? |[a-z]_[a-z]`) // It saves time on a long output.
 	placeholder = regexp.MustCompile(`[A-Z%$…]`)
 )
 
@@ -49,18 +48,33 @@ type Checker struct {
 
 // Output returns the faults of the advice that moldtape has printed when it was run with args.
 func (c Checker) Output(args []string, output string) (faults []string) {
+	lines := slices.DeleteFunc(strings.Split(output, "\n"), isOnlyData)
+	if len(lines) == 0 {
+		return nil
+	}
 	printer, _, err := c.NewRoot().Find(args)
 	describesOthers := slices.Contains([]string{"moldtape", "status", "check", "keys", "generate"}, printer.Name())
 	if err != nil || describesOthers || slices.Contains(args, "--help") {
 		return nil
 	}
 	typed := strings.Join(args, " ")
-	for line := range strings.Lines(output) {
-		if mayAdvise.MatchString(line) {
-			faults = append(faults, c.line(strings.TrimSpace(line), []*cobra.Command{printer}, typed)...)
-		}
+	for _, line := range lines {
+		faults = append(faults, c.line(strings.TrimSpace(line), []*cobra.Command{printer}, typed)...)
 	}
 	return faults
+}
+
+// isOnlyData reports whether a line names no command, flag or key. It uses no regular expression, because an output may be long.
+func isOnlyData(line string) bool {
+	if strings.Contains(line, "--") || strings.Contains(line, "moldtape ") || strings.Contains(line, " key") {
+		return false
+	}
+	for word := range strings.FieldsSeq(line) {
+		if strings.Contains(word, "_") && !strings.ContainsAny(word, `"=`) {
+			return false
+		}
+	}
+	return true
 }
 
 // Text returns the faults of the advice in a text that one of some commands prints. These are named as in "evidence sign", and

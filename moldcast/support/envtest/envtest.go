@@ -6,7 +6,8 @@
 //	MOLDTAPE_CORPUS=DIR   names the folder of real capture files
 //
 // Importing the package fixes the seed of all property tests, so that a commit
-// is tested with the same inputs in every run.
+// is tested with the same inputs in every run. It also keeps temporary files in
+// memory if there is room. Set TMPDIR to test another file system.
 package envtest
 
 import (
@@ -21,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	_ "pgregory.net/rapid" // registers the flags that init sets
 )
 
@@ -36,11 +38,33 @@ func init() {
 	if !Exploring() && !Race {
 		_ = flag.Set("rapid.checks", "25") // The value is valid.
 	}
-	// The heaps of tests are small, so the collector would take a third of their time.
-	// A test binary that runs under the name moldtape keeps the program's setting.
+	// A test binary that runs under the name moldtape keeps the program's settings.
 	if strings.HasSuffix(os.Args[0], ".test") {
-		debug.SetGCPercent(400)
+		saveTime()
 	}
+}
+
+// saveTime changes the settings of the process that cost time, and on which no test depends.
+func saveTime() {
+	debug.SetGCPercent(400)      // The heaps of tests are small, so the collector would take a third of their time.
+	os.Unsetenv("AWS_CA_BUNDLE") // Each client of a bucket would parse all certificates of this host.
+
+	// Tests create and sync thousands of small files. The large sizes of a search stay on the disk.
+	const memory = "/dev/shm"
+	if os.Getenv("TMPDIR") == "" && !Exploring() && canHoldTests(memory) {
+		os.Setenv("TMPDIR", memory)
+	}
+}
+
+// canHoldTests reports whether a folder has room for the archives of tests, and lets their programs run.
+// A container often has only 64 MB of shared memory.
+func canHoldTests(dir string) bool {
+	const room = 4 << 30
+	var fs unix.Statfs_t
+	if unix.Statfs(dir, &fs) != nil || unix.Access(dir, unix.W_OK) != nil {
+		return false
+	}
+	return fs.Flags&unix.ST_NOEXEC == 0 && fs.Bavail*uint64(fs.Bsize) >= room
 }
 
 // Seed returns MOLDTAPE_SEED. It ends the process if the value is invalid.
