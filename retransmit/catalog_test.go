@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/retransmit"
@@ -663,6 +664,7 @@ func TestLoginFindsItsSessionWithAnyPadding(t *testing.T) {
 
 // A server starts with the newest recordings of a large archive, and loads the others when they are requested.
 func TestALargeArchiveAnswersForEachSession(t *testing.T) {
+	envtest.NotWithRace(t)
 	const sessions = 250
 	f := feed{first: 1, n: 3}
 	dir := filepath.Join(t.TempDir(), "archive")

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -45,6 +46,7 @@ func ExampleArchive_Load() {
 
 // A large archive answers from its caches, and a small one does not. Neither may show in the result, nor may an earlier query.
 func TestAQuerySelectsTheSameWithEachCheckAndAfterEachOtherQuery(t *testing.T) {
+	envtest.NotWithRace(t)
 	for _, plant := range []Plant{{Channels: 3, Days: 5, Segments: 2}, smallPlant} {
 		dir := writePlant(t, plant)
 		used := Must(store.Open(dir, afterPlant))

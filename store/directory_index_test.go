@@ -89,6 +89,7 @@ func describeSelected(a *store.Archive, now time.Time, check store.Check, name s
 
 // The index may be missing, old, damaged, or that of another archive.
 func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
+	envtest.NotWithRace(t)
 	indexOf := func(d *Disk) []byte {
 		a := d.Reader()
 		defer a.Close()
@@ -247,6 +248,7 @@ func ask(dir string, o store.Options, question func(*store.Archive)) {
 }
 
 func TestUsualQuestionsDoNotReadTheOtherYears(t *testing.T) {
+	envtest.NotWithRace(t)
 	operations := map[string][]int64{}
 	for _, days := range []int{101, 150} {
 		dir := t.TempDir()

@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/index"
@@ -102,6 +103,7 @@ func (f countingFile) ReadAt(b []byte, at int64) (int, error) {
 }
 
 func TestTheWorkOfANodeDoesNotGrowWithTheArchive(t *testing.T) {
+	envtest.NotWithRace(t)
 	work := map[string][]int64{}
 	for _, days := range []int{200, 600} {
 		counts := &countingFS{FS: vfs.Default}
@@ -160,6 +162,7 @@ func changesOf(dir string, ref store.Ref) []func() {
 }
 
 func TestCachedInfosChangeNoDescription(t *testing.T) {
+	envtest.NotWithRace(t)
 	dir := writePlant(t, smallPlant)
 	ask(dir, afterPlant, listSessions)
 	for i := range changesOf(dir, Day1) {

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -269,6 +270,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 }
 
 func TestWorkDoesNotGrowWithHistory(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	d := DiskOf(vfs.NewMem())
 	d.Options.Batch = true

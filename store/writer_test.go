@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
@@ -55,6 +56,7 @@ func TestChannelsShareOneSync(t *testing.T) {
 }
 
 func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	d := DiskOf(vfs.NewMem())
 	d.Options.Batch = true
@@ -91,6 +93,7 @@ func TestWhenJournalsAreSealed(t *testing.T) {
 
 // Every step of sealing fails in turn, for one of two recordings.
 func TestFailedSealLosesNothing(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	for _, kind := range []errorfs.OpKind{errorfs.OpCreate, errorfs.OpFileWrite, errorfs.OpFileWriteAt, errorfs.OpFileSyncData, errorfs.OpFileSync, errorfs.OpFileReadAt, errorfs.OpRename} {
 		d := NewDisk()

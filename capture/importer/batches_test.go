@@ -76,6 +76,7 @@ func shown(t *testing.T, dir string) (lines []string, added map[string]uint64, t
 }
 
 func TestLinesInSeparateFilesEqualOneMergedFile(t *testing.T) {
+	envtest.NotWithRace(t)
 	for seed := range uint64(envtest.Size(300, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

@@ -152,6 +152,7 @@ func (c clockFault) files(t *testing.T, all []tapped, isWrong bool) []string {
 func pick[T any](random *rand.Rand, all ...T) T { return all[random.IntN(len(all))] }
 
 func TestAWrongClockOfOneLineChangesNoRecording(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	const year, to1970 = 365 * 24 * time.Hour, -time.Duration(t0)
 	for seed := range uint64(envtest.Size(300, 6)) {

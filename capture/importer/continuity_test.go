@@ -200,6 +200,7 @@ func TestOwnExportProvesNoDiscontinuity(t *testing.T) {
 
 // The export then adds messages again, but they are still the recording's own.
 func TestOwnExportProvesNoDiscontinuityAfterDamage(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)

@@ -168,6 +168,7 @@ func TestCorpusLinesOfRealCaptures(t *testing.T) {
 }
 
 func TestOrderOfImportsDoesNotChangeTheLossesOfALine(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	for seed := range uint64(envtest.Size(40, 4)) {
 		var files []string

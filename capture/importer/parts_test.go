@@ -126,6 +126,7 @@ func importInEveryWay(t *testing.T, cfg config, files []string) map[string]strin
 
 // Each line loses packets, so the two may have nothing in common at the edge of a file.
 func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
+	envtest.NotWithRace(t)
 	for seed := range uint64(envtest.Size(60, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -329,6 +330,7 @@ func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
 }
 
 func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
+	envtest.NotWithRace(t)
 	selects := envtest.Sampler(5)
 	const lap = feed.Lap
 	for _, framing := range feed.Detectable {

@@ -105,6 +105,7 @@ func checkTakes(t *testing.T, dir, want string) {
 // The takes do not depend on how the parts are spread over files and imports, or
 // on an earlier import that was cut short. A repetition changes nothing.
 func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
+	envtest.NotWithRace(t)
 	selects := envtest.Sampler(13)
 	for _, c := range []struct{ name, parts, want string }{
 		{"next day", "A a1..1000; @24h, A b1..1400", "a1..1000 | b1..1400"},
@@ -169,6 +170,7 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 // Two lines lose, repeat and reorder packets, while the sender restarts twice. The
 // import is cut short anywhere, completed and repeated.
 func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	for seed := range uint64(envtest.Size(300, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -251,6 +253,7 @@ func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 
 // Wherever one time is wrong or missing, the next day's file continues no take of this day.
 func TestAWrongTimeAnywhereLeavesTwoDaysApart(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	const day, packets = moldcast.Stamp(24 * time.Hour), 5
 	selects := envtest.Sampler(7)

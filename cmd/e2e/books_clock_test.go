@@ -134,6 +134,7 @@ func (d delayedDay) checkBars(t *testing.T) {
 }
 
 func TestBooksByArrivalHaveWhatHadArrived(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
 		d := importDelayed(t, events, day)
 		latest := 500 // the event of the middle that has waited longest
@@ -175,6 +176,7 @@ func TestEachOutputNamesItsClock(t *testing.T) {
 }
 
 func TestLengthMeansTheSameAsItsEnd(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	events := generatedFlow()[:600]
 	day := flowtest.Encode(flowtest.Venues["ITCH"](), events)

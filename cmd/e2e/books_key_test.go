@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 func TestImportStoresCheckpointsOfTheChannelsThatHaveTheKey(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	var file []byte

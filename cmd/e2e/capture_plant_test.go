@@ -238,6 +238,7 @@ func socketsOf(t *testing.T, p *Process) (count int) {
 }
 
 func TestAFaultInAReloadStopsNothingAndShowsInTheStatus(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	other := Start(t, p.dir, "capture", "--channel", "taken", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0").Event("ready")

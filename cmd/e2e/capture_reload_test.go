@@ -104,6 +104,7 @@ channels:
 }
 
 func TestAStreamClientAndALossyReceiverDoNotNoticeFiftyReloads(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.file("node.yaml", "%s", plantOfRound(0))
@@ -264,6 +265,7 @@ channels:
 
 // The node gets no signal between its start and its recovery.
 func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
@@ -319,6 +321,7 @@ func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
 
 // The recording of the predecessor cannot be closed until the disk has room again.
 func TestAChannelThatIsReplacedOnAFullDiskRecovers(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	disk, ok := tmpfs(t, 64<<20)
 	if !ok {
@@ -472,6 +475,7 @@ func TestACaptureIsNotCompleteIfAChannelNeverHadALine(t *testing.T) {
 }
 
 func TestTheTimeBeforeALineOpensIsAnOutage(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p, addr := newPlant(t), "127.0.0.1:"+envtest.ReservePort(t)
 	other := must(mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort(addr)}))
@@ -554,6 +558,7 @@ func TestAnUnreadableAuditLogIsAProblemOfRetentionAndOfTheHours(t *testing.T) {
 }
 
 func TestANewLoginThatAReloadCannotReadIsUsedOnceItCan(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	peer, p := newPlant(t), newPlant(t)
 	peer.file("users", "%s", usersFile("bob"))
@@ -596,6 +601,7 @@ func addCard(t *testing.T, name string, network int) {
 }
 
 func TestALineWithoutAnInterfaceFindsACardThatAppearsLater(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return

@@ -59,6 +59,7 @@ func captureWithHole(t *testing.T, dir string) (p *Process, ready map[string]any
 }
 
 func TestMetricsShowAHoleAfterARestartUntilItIsRepaired(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	const lastLoss = `moldtape_last_loss_timestamp_seconds{channel="default"}`
 	dir := t.TempDir()

@@ -33,6 +33,7 @@ func writeLongDay(t *testing.T, dir string) {
 }
 
 func TestCatPrintsBeforeTheFileIsReadAndThenTheRest(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	writeLongDay(t, dir)

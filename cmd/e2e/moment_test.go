@@ -54,6 +54,7 @@ func (b shownBook) wantTopLevels(t *testing.T, m *flowtest.Market, what string) 
 }
 
 func TestMomentHasTheBooksThatHadArrived(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
 		dir := importDatagrams(t, day)
 		random := envtest.Rand(61, 1)
@@ -83,6 +84,7 @@ func TestMomentHasTheBooksThatHadArrived(t *testing.T) {
 }
 
 func TestMomentKeepsTheExtremePricesInFewPoints(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
 		dir, market := importDatagrams(t, day), flowtest.MarketOf(nil)
 		var want [2]float64 // the highest bid and trade
@@ -109,6 +111,7 @@ func TestMomentKeepsTheExtremePricesInFewPoints(t *testing.T) {
 }
 
 func TestMomentOfASequenceNumberEndsWithThatMessage(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, _ []flowtest.Event, day []flowtest.Datagram) {
 		dir := importDatagrams(t, day)
 		show := func(seq uint64, args ...string) shownMoment {
@@ -211,6 +214,7 @@ func TestMomentShowsJustTheLateSeconds(t *testing.T) {
 
 // Line A has lost a packet, and line B delivers it 3 s later. Meanwhile a handler could not go on.
 func TestMomentWaitsForASlowLine(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
 		const lag, lostEvent = 3 * time.Second, 1000
 		lost := day[len(day)-len(events)+lostEvent]

@@ -110,6 +110,7 @@ func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
 }
 
 func TestAHandlerJoinsAReplayAtRandomMoments(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
 		ready := d.serve("replay latest --set paused=true --http 127.0.0.1:0 --set tx=udp --group "+newGroup(t, 11), "--retransmit-listen")
 		control := &driven{t: t, http: ready["http"].(string)}

@@ -65,6 +65,7 @@ func csvCells(table string, from, to int) (rows []string) {
 }
 
 func TestTheTablesOfCMEHaveEachTradeAndOnlyQuotesThatExisted(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := cmeArchive(t)
 	for i, instrument := range mdptest.Instruments {

@@ -55,6 +55,7 @@ func applyBelow(r *books.Reader, next moldcast.Seq) {
 
 // After a gap in RptSeq, each handler reads the loop until that has the last RptSeq of the instrument.
 func TestAHandlerThatJoinsAtAnyMomentHasEachBookThatIsOK(t *testing.T) {
+	envtest.NotWithRace(t)
 	compared := 0
 	for seed := range uint64(envtest.Size(60, 6)) {
 		_, held := lossyWeek(seed, seed%2 == 0)
@@ -122,6 +123,7 @@ func splitMessages(packet []byte) (packets [][]byte) {
 // The loop of a replay can look ahead, and that of a capture cannot. The holes are repaired at random, and the loop may begin at
 // checkpoints.
 func TestTheLoopHasTheLevelsOfItsRptSeq(t *testing.T) {
+	envtest.NotWithRace(t)
 	for seed := range uint64(envtest.Size(40, 6)) {
 		all, held := lossyWeek(seed, false)
 		w, err := newArchive(t).RecordNew("es", session)

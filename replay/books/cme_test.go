@@ -106,6 +106,7 @@ func cmeLook(t *testing.T, rec *books.Recording, symbol string, at time.Time) bo
 
 // The looks begin at checkpoints, of which most lie within an event.
 func TestCMEBooksEqualTheVenuesAfterEachEvent(t *testing.T) {
+	envtest.NotWithRace(t)
 	venue := cmeWeek(1)
 	v := storeCME(t, venue)
 	rec := openCME(t, v, 0)
@@ -131,6 +132,7 @@ func eachEvent(r *books.Reader, visit func(*book.Event)) {
 }
 
 func TestAfterAnyLossACMEBookIsRightOrDegraded(t *testing.T) {
+	envtest.NotWithRace(t)
 	for seed := range uint64(envtest.Size(40, 6)) {
 		venue, random := cmeWeek(seed), envtest.Rand(seed, 1)
 		clear(venue.Packets[:random.IntN(200)])
@@ -366,6 +368,7 @@ func checkLoops(t *testing.T, o *books.Opener, v *store.View, from int) (templat
 }
 
 func TestTheLoopAndTheLaterPacketsGiveTheSameBooksAsAllPackets(t *testing.T) {
+	envtest.NotWithRace(t)
 	got := checkLoops(t, cmeOpener(t, mdptest.Schema, 0), storeCME(t, cmeWeek(1)), 100)
 	if fmt.Sprint(got) != "map[[52 13]:4 [53 13]:4 [54 13]:4]" {
 		t.Errorf("the loops have the templates %v", got)

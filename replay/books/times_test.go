@@ -119,6 +119,7 @@ func (d *day) bestPrices(q moldcast.Seq) (text string) {
 
 // One time is wrong by any amount. A look is right, or degraded between that time and the message's place.
 func TestAWrongTimeGivesTheRightBookOrADegradedOne(t *testing.T) {
+	envtest.NotWithRace(t)
 	const messages, ms = 300, time.Millisecond
 	right := newDay(t, messages)
 	right.store(1, messages+1)

@@ -107,6 +107,7 @@ func namesSegment(r verify.Report, key string) bool {
 
 // Whatever is deleted, swapped, flipped or added, "complete" means that all is as it was recorded.
 func TestNoChangeOfObjectsGivesAFalseVerdict(t *testing.T) {
+	envtest.NotWithRace(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1, Day2)

@@ -70,6 +70,7 @@ func senderOf(t *testing.T, v *store.View) (sender int, held moldcast.Set) {
 // Three nodes receive two senders in any order, with different losses. A reader that
 // follows the bucket never mixes the senders, and ends with one take for each.
 func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
+	envtest.NotWithRace(t)
 	startBucket(t)
 	for round := range uint64(envtest.Size(6, 2)) {
 		rng, url := envtest.Rand(19, round), fmt.Sprintf("s3://%s/%d", s3test.Plain, round)

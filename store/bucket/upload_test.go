@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -152,6 +153,7 @@ func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
 }
 
 func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
+	envtest.NotWithRace(t)
 	server, dir := startBucket(t), t.TempDir()
 	plant := Plant{Channels: 201, Days: 1, Segments: 1}
 	plant.Write(dir)

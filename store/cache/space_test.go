@@ -81,6 +81,7 @@ func TestCachesYieldToAQuota(t *testing.T) {
 }
 
 func TestCachesNeverChangeWhichSegmentsArePruned(t *testing.T) {
+	envtest.NotWithRace(t)
 	random := envtest.Rand(2, 0)
 	for range 20 {
 		_, v := newView(t)

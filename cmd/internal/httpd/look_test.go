@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 )
@@ -171,6 +172,7 @@ func TestSlowDownloadsDelayNoOtherLook(t *testing.T) {
 }
 
 func TestLargePcapIsRefusedBeforeItsFirstByte(t *testing.T) {
+	envtest.NotWithRace(t)
 	a := archiveOf(t, 1, "c/S")
 	r, err := a.Record(a.Resident().Views()[0].Ref())
 	if err != nil {
