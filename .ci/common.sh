@@ -7,19 +7,25 @@ unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_CROWD MOLDTAPE_ARCHIVE NOTIFY_SOCKET 
 # The tests build what a release builds. Leaving out the tables for debuggers only saves time.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -gcflags=all=-dwarf=false"
 
-step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
+# step prints how long the previous step took, and begins the next one.
+step() {
+  [ -z "${step_name:-}" ] || printf -- '-- %s: %d s\n' "$step_name" $((SECONDS - step_began))
+  step_name=$*
+  step_began=$SECONDS
+  printf '\n== %s (at %d s)\n' "$*" "$SECONDS"
+}
 
 # Tests use tshark as an independent decoder, ip to create interfaces, and chromium for the web console.
-# The auditor's check needs ssh-keygen and openssl, and faketime gives it timestamps of several days.
-if ! hash tshark ip gcc chromium ssh-keygen openssl faketime 2>/dev/null; then
+# The auditor's check needs ssh-keygen and openssl, and faketime gives it timestamps of several days. jq reads the results of tests.
+if ! hash tshark ip gcc chromium ssh-keygen openssl faketime jq 2>/dev/null; then
   if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
-    echo "This script needs tshark, ip (iproute2), gcc, chromium, ssh-keygen, openssl and faketime. Install them and run it again." >&2
+    echo "This script needs tshark, ip (iproute2), gcc, chromium, ssh-keygen, openssl, faketime and jq. Install them and run it again." >&2
     exit 1
   fi
   step "install tools"
   apt-get update -q >/dev/null
   DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev chromium \
-    openssh-client openssl faketime >/dev/null
+    openssh-client openssl faketime jq >/dev/null
 fi
 
 export MOLDTAPE_NEED_BROWSER=1 # The browser test fails where it would be skipped.
@@ -109,16 +115,22 @@ build_s3_server() {
     -o "$MOLDTAPE_VERSITYGW" github.com/versity/versitygw/cmd/versitygw
 }
 
-# gotest runs go test without cached results and without vet, which has its own
-# step. It leaves the output in $log, and repeats the names of failed tests below
-# any long stack traces.
+# gotest runs go test without cached results and without vet, which has its own step. It leaves the events in $log, and
+# prints one line for each package. After a failure, it prints the output of the tests that have not passed, and their names.
 gotest() {
-  if ! "${namespace[@]}" go test -count=1 -vet=off "$@" 2>&1 | tee "$log"; then
-    step "failed"
-    grep -E -m 50 '^ *--- FAIL|^panic:|^FAIL|^WARNING: DATA RACE' "$log"
-    return 1
-  fi
+  "${namespace[@]}" go test -count=1 -vet=off -json "$@" | tee "$log" |
+    jq -j --unbuffered 'select(.Action == "build-output" or (.Output // "" | test("^(ok  |FAIL)\t"))) | .Output' && return
+  jq -js 'map(select(.Package)) | group_by([.Package, .Test])[] | select(all(.Action != "pass" and .Action != "skip"))[].Output // ""' "$log"
+  step "failed"
+  jq -r 'select(.Action == "fail") | "FAIL \(.Package) \(.Test // "")"' "$log"
+  return 1
 }
+
+# skipped prints a member of the events of all tests and subtests that the last gotest has skipped.
+skipped() { jq -r "select(.Action == \"skip\" and .Test) | .$1" "$log" | sort -u; }
+
+# pattern_of turns names of tests, one a line, into a value for -run. Go matches each level of a name separately.
+pattern_of() { sed -e 's/[][\\.+*?()|{}^$]/\\&/g' -e 's,/,$/^,g' -e 's/.*/^&$/' | paste -sd '|'; }
 
 # with_race runs a command with Go's race detector, which needs cgo. The other flags only save time. They
 # leave out Pebble's zstd library in C, the pointer checks inside the compression library, and a second at each exit.
@@ -126,12 +138,12 @@ with_race() {
   CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 GOFLAGS="$GOFLAGS -race -tags=pebblegozstd -gcflags=github.com/klauspost/...=-d=checkptr=0" "$@"
 }
 
-# concurrent_packages prints the packages whose code or tests start a goroutine or share memory.
-# The others have no race to find. Package store takes longest, so the order lets it start early.
-concurrent_packages() {
-  go list -f '{{.Dir}}' ./... | sort -r | while read -r dir; do
-    if grep -qF -e $'\tgo ' -e '.Go(' -e '"sync' -e '"context"' -e '/support/ordered"' "$dir"/*.go; then
-      echo "$dir"
-    fi
-  done
-}
+# In these packages, goroutines share state. The slow ones come first. In cmd/e2e, the race detector runs a whole node.
+# shellcheck disable=SC2034
+raced=(
+  ./capture ./store ./store/bucket ./capture/importer ./retransmit ./moldcast/transport/mcast ./cmd/e2e
+  ./capture/remote ./cmd/internal/{httpd,node,term}
+  ./moldcast/{listener,publisher,receiver,receiver/venues,support/ordered,venue/book}
+  ./replay ./replay/{books,books/live,export} ./retransmit/venue
+  ./store/{cache,internal/background,internal/journal,internal/s3,internal/segment}
+)

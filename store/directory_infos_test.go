@@ -103,7 +103,7 @@ func (f countingFile) ReadAt(b []byte, at int64) (int, error) {
 }
 
 func TestTheWorkOfANodeDoesNotGrowWithTheArchive(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	work := map[string][]int64{}
 	for _, days := range []int{200, 600} {
 		counts := &countingFS{FS: vfs.Default}
@@ -162,7 +162,7 @@ func changesOf(dir string, ref store.Ref) []func() {
 }
 
 func TestCachedInfosChangeNoDescription(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	dir := writePlant(t, smallPlant)
 	ask(dir, afterPlant, listSessions)
 	for i := range changesOf(dir, Day1) {

@@ -270,7 +270,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 }
 
 func TestWorkDoesNotGrowWithHistory(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	d := DiskOf(vfs.NewMem())
 	d.Options.Batch = true

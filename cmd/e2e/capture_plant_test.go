@@ -117,7 +117,7 @@ func (p *plant) wantServed(ready map[string]any, password string, channels []*se
 	client.Exit(0)
 }
 
-func TestOneFileRecordsAndServesAPlantThroughAReload(t *testing.T) {
+func TestWholeNodeRecordsAndServesAPlantThroughAReload(t *testing.T) {
 	t.Parallel()
 	p := newPlant(t)
 	var all []*servedChannel

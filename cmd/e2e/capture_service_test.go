@@ -138,7 +138,7 @@ func (f *steadyFeed) send(packets int, rate float64) {
 
 // restartUnderLoad restarts a capture three times while packets arrive. No server could repair a loss.
 func restartUnderLoad(t *testing.T, feed, rx string) (dir string, next moldcast.Seq) {
-	if !envtest.Long() {
+	if !envtest.Exploring() {
 		t.Parallel()
 	}
 	// The sample fits into the smallest socket buffer and into the ring, however long a restart takes.

@@ -41,6 +41,7 @@ func TestEachFlawFailsWhetherTheHandlerLoadsAtOnceOrSlowly(t *testing.T) {
 	t.Parallel()
 	const flawed = `^fail \S+ (output|the output|the final book|the handler sent more)`
 	cases := map[string]string{}
+	selectsFastStart := envtest.Sampler(4) // Other tests have fast handlers too.
 	for i, sc := range conformance.Scenarios() {
 		var lines []string
 		for _, kind := range handlerKinds {
@@ -48,7 +49,7 @@ func TestEachFlawFailsWhetherTheHandlerLoadsAtOnceOrSlowly(t *testing.T) {
 				lines = append(lines, kind.line)
 			}
 		}
-		if envtest.Seed() == 0 {
+		if !envtest.Exploring() {
 			lines = []string{lines[len(lines)-1-i%max(1, len(lines)-5)]}
 		}
 		for _, handler := range lines {
@@ -60,10 +61,12 @@ func TestEachFlawFailsWhetherTheHandlerLoadsAtOnceOrSlowly(t *testing.T) {
 			if sc.Name == "late-join" || sc.Name == "burst" { // These flaws lie in the start.
 				slow = sc.Name + " loads"
 			}
-			cases["--start-time 10ms "+line] = "^pass "
 			cases[line+"loads"] = "^pass "
-			cases["--start-time 10ms "+line+sc.Name] = flawed
 			cases[line+slow] = flawed
+			if selectsFastStart() {
+				cases["--start-time 10ms "+line] = "^pass "
+				cases["--start-time 10ms "+line+sc.Name] = flawed
+			}
 		}
 	}
 	wantVerdicts(t, cases)

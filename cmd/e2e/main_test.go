@@ -5,15 +5,13 @@
 // the same time, so they listen on port 0 or on a port from envtest.ReservePort.
 //
 // Without MOLDTAPE_LONG, only the manual's tour, the golden archive and one test for each
-// job run. Any other test calls envtest.LongOnly, or is a script in testdata/long.
+// job run. Any other test calls envtest.LongOnly, or is a script in testdata/long. The race
+// detector runs the tests whose names begin with TestWholeNode.
 package e2e
 
 import (
 	"flag"
-	"fmt"
 	"os"
-	"runtime"
-	"strconv"
 	"testing"
 	"time"
 
@@ -34,13 +32,9 @@ func TestMain(m *testing.M) {
 		runHandler(os.Args[2:])
 		return
 	}
-	if envtest.Race {
-		fmt.Println("These tests need the program at full speed, so the race detector skips them.")
-		return
+	if envtest.Race { // The other tests need the program at full speed.
+		_ = flag.Set("test.run", "^TestWholeNode") // The value is valid.
 	}
-	// These tests mostly wait, so more of them run at once than there are cores.
-	// The flag -parallel overrides this default.
-	_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
 	testscript.Main(m, map[string]func(){
 		"moldtape": func() { os.Exit(cli.Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) },
 	})

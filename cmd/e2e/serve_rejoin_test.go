@@ -22,7 +22,7 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill=%v", kill), func(t *testing.T) {
-			total := 150_000
+			total := envtest.Size(150_000, 60_000)
 			dir := t.TempDir()
 			input, output := filepath.Join(dir, "in.bin"), filepath.Join(dir, "out.bin")
 			if err := os.WriteFile(input, BinaryFile(1, moldcast.Seq(total)+1), 0o666); err != nil {

@@ -38,8 +38,9 @@ func checkMemory(t *testing.T, rx string) {
 
 // recordChannels returns the peak memory of the capture, in bytes.
 func recordChannels(t *testing.T, rx string) int {
-	const channels, rate, each, perPacket = 64, 150_000, 72_000, 4
-	dir, port, server := t.TempDir(), envtest.ReservePort(t), NewSource(t, each, 0)
+	const channels, rate, perPacket = 64, 150_000, 4
+	each := moldcast.Seq(envtest.Size(72_000, 12_000))
+	dir, port, server := t.TempDir(), envtest.ReservePort(t), NewSource(t, int(each), 0)
 	server.Published(each + 1)
 	config := fmt.Sprintf("archive: a\nrx: %s\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\n"+
 		"defaults:\n  interface: lo\n  gap_timeout: 1h\n  request_server: [%s]\nchannels:\n", rx, server.Addr())
@@ -73,14 +74,14 @@ func recordChannels(t *testing.T, rx string) int {
 		send(Packet(q, q+perPacket))
 		pace.Wait(q * channels)
 	}
-	t.Logf("sent %.0f messages/s", channels*each/time.Since(start).Seconds())
+	t.Logf("sent %.0f messages/s", channels*float64(each)/time.Since(start).Seconds())
 	envtest.Eventually(t, "every message is received", func() bool {
 		send(moldcast.AppendHeader(nil, Session, each+1, 0))
 		received := 0
 		for _, c := range Status(t, http)["channels"].([]any) {
 			received += Number(t, c.(map[string]any), "messages")
 		}
-		return received == channels*each
+		return received == channels*int(each)
 	})
 	defer p.Exit(0)
 	defer p.Signal(syscall.SIGTERM)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -14,6 +15,7 @@ import (
 )
 
 func TestALargeArchiveLoadsOnlyWhatItsCopyLacks(t *testing.T) {
+	envtest.LongOnly(t)
 	plant, d := Plant{Channels: 7, Days: 30, Segments: 1}, NewDisk()
 	plant.Record(d.Writer)
 	backUp := func() (r Report, loaded int) {

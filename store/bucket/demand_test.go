@@ -74,7 +74,7 @@ func sealsRead(s *s3test.Server) (recordings []string) {
 }
 
 func TestAServerReadsOlderSessionsOnDemand(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	uploadTwoSites(t)
 	for _, o := range s.Objects(s3test.Plain, "-1-4.sst") {
@@ -149,7 +149,7 @@ func TestAServerReadsOlderSessionsOnDemand(t *testing.T) {
 
 // There are more seals than the cache holds in memory, and they are read in parallel.
 func TestEachSealIsRequestedOnce(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	uploadTwoSites(t)
 	s.Requests()

@@ -153,7 +153,7 @@ func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
 }
 
 func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	server, dir := startBucket(t), t.TempDir()
 	plant := Plant{Channels: 201, Days: 1, Segments: 1}
 	plant.Write(dir)

@@ -3,6 +3,8 @@ package evidence_test
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -134,9 +137,13 @@ func TestASignedDayIsCorrectedAfterAMishap(t *testing.T) {
 		"a deleted manifest": func(s *site, ref store.Ref) { Check(s.Remove("/a/" + ref.File(disk.ManifestFile))) },
 	}
 	first := newSite(t)
-	for name, mishap := range mishaps {
+	selects := envtest.Sampler(3)
+	for _, name := range slices.Sorted(maps.Keys(mishaps)) {
 		for _, channel := range []string{"itch", "cboe.1"} {
 			for _, hasBadNight := range []bool{false, true} {
+				if !selects() {
+					continue
+				}
 				t.Run(fmt.Sprint(name, "/", channel, "/bad night ", hasBadNight), func(t *testing.T) {
 					t.Parallel()
 					s := siteOn(first.on(first.Crash(100)), first.days)
@@ -145,7 +152,7 @@ func TestASignedDayIsCorrectedAfterAMishap(t *testing.T) {
 						t.Fatalf("before the mishap, the signed line is %q", signed)
 					}
 
-					mishap(s, sessionOn(channel, day))
+					mishaps[name](s, sessionOn(channel, day))
 					if hasBadNight {
 						s.failing[fmt.Sprint("itch/D", s.days)] = true
 						wantText(t, s.passDay(), "the trading hours are left out")

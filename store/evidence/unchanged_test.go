@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -21,6 +22,7 @@ import (
 )
 
 func TestALargeArchiveIsSignedAsIfEachRecordingWereLoaded(t *testing.T) {
+	envtest.LongOnly(t)
 	plant, dir := Plant{Channels: 7, Days: 30, Segments: 1}, t.TempDir()
 	options := store.Options{Batch: true, Clock: func() time.Time { return PlantEnd }}
 	open := func() *store.Archive { return Must(store.OpenWriter(dir, options)) }

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 func TestRepairFetchesTheDayOfAPlant(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	ours, peer, monday := archiveDir(t), archiveDir(t), filepath.Join(t.TempDir(), "monday.pcap")
 	pcap, config := plantFiles(t, 1)

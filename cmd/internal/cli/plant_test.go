@@ -206,6 +206,7 @@ func TestADateIsOneTradingDayOfThePlant(t *testing.T) {
 }
 
 func TestTheManualsExamplesReadAPlant(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	archive := importPlant(t)
 	page, err := os.ReadFile("../../manual/09-read-data.md")
@@ -272,6 +273,7 @@ func (c randomChannel) dateOf(at moldcast.Stamp) string {
 }
 
 func TestEachMessageBelongsToOneDateInAllCommands(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	rnd := envtest.Rand(80, 1)
 	randomZone := func() *time.Location {
@@ -409,6 +411,7 @@ func TestTheTakesOfADayAreReplayedInTurn(t *testing.T) {
 }
 
 func TestFollowMergesTheChannelsAndTakesThatBeginLater(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	archive := archiveDir(t)
 	a, err := store.OpenWriter(archive, store.Options{MinFree: 1})

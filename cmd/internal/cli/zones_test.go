@@ -7,9 +7,12 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 func TestEachTypedTimeIsAlsoGivenInTheZoneOfTheHours(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	archive := importPlant(t)
 	lines := map[string]string{ // by command
@@ -51,6 +54,7 @@ func TestEachTypedTimeIsAlsoGivenInTheZoneOfTheHours(t *testing.T) {
 }
 
 func TestTheNoteAboutZonesFitsTheSelection(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	archive := importPlant(t)
 	for line, want := range map[string]string{

@@ -16,6 +16,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -48,6 +49,10 @@ func init() {
 func saveTime() {
 	debug.SetGCPercent(400)      // The heaps of tests are small, so the collector would take a third of their time.
 	os.Unsetenv("AWS_CA_BUNDLE") // Each client of a bucket would parse all certificates of this host.
+
+	// Many tests wait, so more of them run at once than there are cores. The flag -parallel overrides this default.
+	testing.Init()
+	_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
 
 	// Tests create and sync thousands of small files. The large sizes of a search stay on the disk.
 	const memory = "/dev/shm"
