@@ -266,7 +266,6 @@ channels:
 // The node gets no signal between its start and its recovery.
 func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}
@@ -405,7 +404,6 @@ channels: [{name: a, lines: [127.0.0.1:0], gap_timeout: %dm}, {name: b, lines: [
 }
 
 func TestAcknowledgementsWithoutARouteAreAProblem(t *testing.T) {
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}
@@ -602,7 +600,6 @@ func addCard(t *testing.T, name string, network int) {
 
 func TestALineWithoutAnInterfaceFindsACardThatAppearsLater(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}
@@ -640,7 +637,6 @@ func TestALineWithoutAnInterfaceFindsACardThatAppearsLater(t *testing.T) {
 }
 
 func TestAReloadDoesNotTakeTheLastWorkingLine(t *testing.T) {
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}

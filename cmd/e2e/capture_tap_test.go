@@ -30,7 +30,6 @@ func startOnMirror(t *testing.T, dir, options string, more ...string) (p *Proces
 // The frames of each switch come plain, with tags, and in tunnels.
 func TestTapStoresMirroredFramesWithTheTimesOfTheirSwitch(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}

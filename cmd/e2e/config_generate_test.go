@@ -111,7 +111,6 @@ func recordGenerated(t *testing.T, messages int, files ...string) (yaml string, 
 // Each line lacks a packet, so only the right pairs give all messages.
 func TestAGeneratedFileRecords200ChannelsOfFiveVenues(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	if !envtest.InNamespace(t) {
 		return
 	}
@@ -130,7 +129,6 @@ func TestAGeneratedFileRecords200ChannelsOfFiveVenues(t *testing.T) {
 
 func TestAGeneratedFileRecordsTheRealLinesAAndB(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	files := must(filepath.Glob(envtest.Corpus(t) + "/../feeds/real/*-ab.pcap.zst"))
 	if !envtest.InNamespace(t) {
 		return

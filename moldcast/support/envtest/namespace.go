@@ -18,7 +18,8 @@ const nested = "MOLDTAPE_TEST_NESTED"
 
 // InNamespace lets a test create network interfaces without being root. It runs the test again as a child process in new
 // user and network namespaces, where it has all privileges, and reports that result. It returns true only in the child, so
-// the test should return at once if the result is false.
+// the test should return at once if the result is false. The child runs beside the parallel tests, so a test must not
+// call t.Parallel too.
 func InNamespace(t *testing.T) (ok bool) {
 	t.Helper()
 	if os.Getenv(nested) != "" {
@@ -27,6 +28,7 @@ func InNamespace(t *testing.T) (ok bool) {
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skipf("interfaces cannot be made here: %v", err)
 	}
+	t.Parallel()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

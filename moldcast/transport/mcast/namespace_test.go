@@ -19,14 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
-var ip = envtest.IP
-
-// inNamespace runs the test in a process and network of its own, so it can wait beside others.
-func inNamespace(t *testing.T) bool {
-	t.Helper()
-	t.Parallel()
-	return envtest.InNamespace(t)
-}
+var inNamespace, ip = envtest.InNamespace, envtest.IP
 
 func write(t *testing.T, file, value string) {
 	t.Helper()
