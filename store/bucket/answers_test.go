@@ -141,7 +141,7 @@ func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
 }
 
 func TestEachWriteHasTheEncryption(t *testing.T) {
-	s := startBucket(t)
+	s := startBucketInMemory(t)
 	const header = "X-Amz-Server-Side-Encryption"
 	for encryption, want := range map[string]string{"sse-s3": "AES256 ", "sse-kms": "aws:kms ", "sse-kms:arn:key/1": "aws:kms arn:key/1"} {
 		s.Intercept(func(r s3test.Request) s3test.Fate {

@@ -75,7 +75,7 @@ func sealsRead(s *s3test.Server) (recordings []string) {
 
 func TestAServerReadsOlderSessionsOnDemand(t *testing.T) {
 	envtest.LongOnly(t)
-	s := startBucket(t)
+	s := startBucketInMemory(t)
 	uploadTwoSites(t)
 	for _, o := range s.Objects(s3test.Plain, "-1-4.sst") {
 		if strings.Contains(o.Key, "/B9@1/") {
@@ -150,7 +150,7 @@ func TestAServerReadsOlderSessionsOnDemand(t *testing.T) {
 // There are more seals than the cache holds in memory, and they are read in parallel.
 func TestEachSealIsRequestedOnce(t *testing.T) {
 	envtest.LongOnly(t)
-	s := startBucket(t)
+	s := startBucketInMemory(t)
 	uploadTwoSites(t)
 	s.Requests()
 	openURL(t, plainURL, Options{})

@@ -19,8 +19,12 @@ import (
 )
 
 // startBucket starts a server, and leads the buckets of this process to it.
-func startBucket(t *testing.T) *s3test.Server {
-	s := s3test.Start(t)
+func startBucket(t *testing.T) *s3test.Server { return leadTo(t, s3test.Start(t)) }
+
+// startBucketInMemory is for the tests that only look at requests.
+func startBucketInMemory(t *testing.T) *s3test.Server { return leadTo(t, s3test.StartInMemory(t)) }
+
+func leadTo(t *testing.T, s *s3test.Server) *s3test.Server {
 	for _, variable := range s.Env() {
 		name, value, _ := strings.Cut(variable, "=")
 		t.Setenv(name, value)

@@ -154,7 +154,7 @@ func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
 
 func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
 	envtest.LongOnly(t)
-	server, dir := startBucket(t), t.TempDir()
+	server, dir := startBucketInMemory(t), t.TempDir()
 	plant := Plant{Channels: 201, Days: 1, Segments: 1}
 	plant.Write(dir)
 	pass := func(keepLocal time.Duration) (loaded int) {

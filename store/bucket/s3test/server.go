@@ -76,13 +76,25 @@ var program = sync.OnceValues(func() (string, error) {
 // Start starts a server with empty buckets.
 func Start(t testing.TB) *Server {
 	t.Helper()
+	if !envtest.Long() {
+		return StartInMemory(t)
+	}
+	s := start(t, launch)
+	s.check(s.Client.MakeBucket(t.Context(), Locked, minio.MakeBucketOptions{ObjectLocking: true}))
+	return s
+}
+
+// StartInMemory starts gofakes3, also for a long test. It is faster, and accepts any encryption.
+func StartInMemory(t testing.TB) *Server {
+	t.Helper()
+	return start(t, serveFromMemory)
+}
+
+func start(t testing.TB, serve func(t testing.TB, socket string)) *Server {
+	t.Helper()
 	// An abstract socket needs no free port and no short path.
 	socket := "@moldtape-s3-" + rand.Text()
-	if envtest.Long() {
-		launch(t, socket)
-	} else {
-		serveFromMemory(t, socket)
-	}
+	serve(t, socket)
 	transport := &http.Transport{
 		DisableCompression: true,
 		DialContext:        func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
@@ -94,9 +106,6 @@ func Start(t testing.TB) *Server {
 	})
 	s.check(err)
 	s.check(s.Client.MakeBucket(t.Context(), Plain, minio.MakeBucketOptions{}))
-	if envtest.Long() {
-		s.check(s.Client.MakeBucket(t.Context(), Locked, minio.MakeBucketOptions{ObjectLocking: true}))
-	}
 	return s
 }
 
