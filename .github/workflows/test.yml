@@ -17,7 +17,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 150
+    timeout-minutes: 60
     # .ci/run installs Debian's packages as root, and the tests create network namespaces.
     container:
       image: golang:1.27-bookworm
