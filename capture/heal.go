@@ -169,7 +169,7 @@ func (h *healer) addTasks(c *Channel) {
 
 // round runs the tasks that are due. If nothing has changed, it costs only one request to each peer.
 func (h *healer) round(ctx context.Context, now moldcast.Stamp) {
-	h.query = listing.Query{Times: store.Times{From: now - longestReach, To: now + oneDay}, IsBrief: true}
+	h.query = listing.Query{From: now - longestReach, To: now + oneDay, IsBrief: true}
 	h.updatePeers(ctx, func(*peerList) bool { return true })
 	recent := h.query
 	recent.From = now - oneDay

@@ -81,7 +81,7 @@ type condition struct {
 
 func newConditions(cfg Config) (all []condition) {
 	for i, r := range rules {
-		cond := condition{Problem: health.Problem{Kind: r.kind, Channel: cfg.Channel}, rule: &rules[i]}
+		cond := condition{Kind: r.kind, Channel: cfg.Channel, rule: &rules[i]}
 		switch {
 		case r.ofLine:
 			for line := range cfg.Lines {

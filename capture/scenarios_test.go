@@ -17,7 +17,7 @@ func disorder(depth int) link { return link{Impair: impair.Config{Reorder: 0.05,
 func scenarios() []scenario {
 	good := []serving{{}}
 	clean := link{}
-	usual := scenario{may: may{requests: 1.1, surplus: 0.02, after: 100 * time.Millisecond}}
+	usual := scenario{requests: 1.1, surplus: 0.02, after: 100 * time.Millisecond}
 	of := func(name string, tune func(*scenario)) scenario {
 		x := usual
 		x.name, x.servers = name, good

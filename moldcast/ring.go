@@ -94,7 +94,7 @@ func (r *Ring) Store(p *Piece) (data []byte, offset int) {
 	pg := r.newest
 	if r.open.page == nil || r.open.Next != p.First {
 		r.closeRun()
-		r.open = ringRun{Range: Range{First: p.First}, page: pg, base: p.First, from: int32(len(pg.pieces))}
+		r.open = ringRun{First: p.First, page: pg, base: p.First, from: int32(len(pg.pieces))}
 	}
 	offset = len(pg.data)
 	pg.data = AppendPiece(pg.data, p)
@@ -144,7 +144,7 @@ func (r *Ring) index(n ringRun) {
 
 // seek returns the last closed run that begins at or below q, or the zero run.
 func (r *Ring) seek(q Seq) (found ringRun) {
-	r.closed.DescendLessOrEqual(ringRun{Range: Range{First: q}}, func(n ringRun) bool {
+	r.closed.DescendLessOrEqual(ringRun{First: q}, func(n ringRun) bool {
 		found = n
 		return false
 	})

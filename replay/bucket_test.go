@@ -23,7 +23,7 @@ var noon = time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 
 // uploadChannels uploads two segments of each channel. The second one begins after an hour, and each channel lags by 1 ms more.
 func uploadChannels(t *testing.T, channels int) (names []string) {
-	a, err := bucket.OpenWriter(t.TempDir(), bucket.Options{Options: store.Options{Batch: true}, URL: plainURL})
+	a, err := bucket.OpenWriter(t.TempDir(), bucket.Options{Batch: true, URL: plainURL})
 	if err != nil {
 		t.Fatal(err)
 	}

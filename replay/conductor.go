@@ -70,7 +70,7 @@ type tally struct {
 
 func newConductor(p *Player, s *pace.Schedule) *conductor {
 	return &conductor{player: p, cfg: &p.cfg, clock: p.cfg.Waiter, schedule: s, status: p.Status(),
-		limiter: pace.NewLimiter(p.cfg.CatchUp), tally: tally{timing: newTimingMeter(!p.cfg.Pace.Max)}, batch: make([][]byte, 0, batchSize)}
+		limiter: pace.NewLimiter(p.cfg.CatchUp), timing: newTimingMeter(!p.cfg.Pace.Max), batch: make([][]byte, 0, batchSize)}
 }
 
 // run plays all loops, until the replay is over, fails or is interrupted.

@@ -124,7 +124,7 @@ func (f *track) read() error {
 	if err := f.fill(); err != nil {
 		return err
 	}
-	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
+	f.head = item{First: f.pos, Next: f.pos, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
 	isAtHole := f.pos < f.holeEnd
 	if f.venue.Controls != nil && !isAtHole {
 		if found, err := f.readControl(); found || err != nil {

@@ -179,7 +179,7 @@ func FuzzJournal(f *testing.F) {
 
 		d := base.Crash(100)
 		file := d.Read(disk.JournalName(3))
-		r := record.Record{Kind: record.Kind(kind), TimedRange: ledger.TimedRange{First: Seq(first), Next: Seq(next)}, Body: body}
+		r := record.Record{Kind: record.Kind(kind), First: Seq(first), Next: Seq(next), Body: body}
 		d.Write(disk.JournalName(3), r.AppendTo(file, record.Magic(binary.BigEndian.Uint32(file[journal.FirstRecord:]))))
 		a := d.Reader()
 		defer a.Close()

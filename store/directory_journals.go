@@ -123,7 +123,7 @@ type openJournal struct {
 }
 
 func newOpenJournal(d *directory, file *journal.Journal) *openJournal {
-	return &openJournal{journalFile: journalFile{Journal: file, scanner: journal.NewScanner(file)}, dir: d}
+	return &openJournal{Journal: file, scanner: journal.NewScanner(file), dir: d}
 }
 
 // readHeader reads the slots of another process's journal.

@@ -60,10 +60,10 @@ func (v *View) Info() Info {
 		LineCopy:       l.Feed.LineCopy,
 		LoopOf:         l.Feed.LoopOf,
 		Provenance:     st.provenance(),
-	}
-	i.Doubts = l.RemainingDoubts(st.isWritten())
-	i.HasEnd = l.Ended()
-	i.Unsynced = l.FirstUnsynced() < l.FirstMissing() // A stored message is not durable yet.
+
+		Doubts:   l.RemainingDoubts(st.isWritten()),
+		HasEnd:   l.Ended(),
+		Unsynced: l.FirstUnsynced() < l.FirstMissing()} // A stored message is not durable yet.
 	messages, controls := st.sumFiles(&i)
 	st.setTimes(&i, messages, controls)
 	i.CountHoles(v.eachHole)

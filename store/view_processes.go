@@ -59,7 +59,7 @@ func processesOf(files []File) []*captureProcess {
 			isOnlyNewRecording := c.Started.IsZero() && previous != nil && f.View != previous
 			if byStart[started] == nil && !isOnlyNewRecording {
 				times := Times{From: started + skew, To: started + skew}
-				byStart[started] = &captureProcess{Process: uptime.Process{Times: times, Host: c.Node, FirstFile: f.Number, HasStart: !c.Started.IsZero()}}
+				byStart[started] = &captureProcess{Times: times, Host: c.Node, FirstFile: f.Number, HasStart: !c.Started.IsZero()}
 				all = append(all, byStart[started])
 			}
 			current = cmp.Or(byStart[started], current)

@@ -52,7 +52,7 @@ type file struct {
 }
 
 func fileOf(name string, info fs.FileInfo) *file {
-	return &file{File: File{Name: name}, size: info.Size(), modified: info.ModTime()}
+	return &file{Name: name, size: info.Size(), modified: info.ModTime()}
 }
 
 // spool copies a pipe to a temporary file, and adds that. After a cancellation, it keeps what has arrived.
@@ -62,7 +62,7 @@ func (im *importer) spool(ctx context.Context, name string, pipe io.Reader) erro
 		return err
 	}
 	os.Remove(temp.Name()) // The open file stays readable, and even a killed import leaves nothing behind.
-	f := &file{File: File{Name: name}, spooled: temp}
+	f := &file{Name: name, spooled: temp}
 	im.files = append(im.files, f)
 	copying, stop := context.WithCancelCause(context.Background())
 	go func() {

@@ -32,9 +32,9 @@ func (v resendingVenue) packet(to netip.AddrPort, ms, first, count int, flags ui
 	for i := range count {
 		framed = moldcast.AppendMessage(framed, fmt.Appendf(nil, "%s%06d", v.prefix, first+i))
 	}
-	p := feed.Packet{Unit: 1, Header: moldcast.Header{Sent: t0 + moldcast.Stamp(ms)*1e6, Flags: flags}}
-	p.First = moldcast.Seq(first)
-	p.Msgs = moldcast.MessagesOf(framed, count)
+	p := feed.Packet{Unit: 1, Header: moldcast.Header{Sent: t0 + moldcast.Stamp(ms)*1e6, Flags: flags},
+		First: moldcast.Seq(first),
+		Msgs:  moldcast.MessagesOf(framed, count)}
 	return dgram{p.Header.Sent, to, v.framing.Append(nil, &p)}
 }
 

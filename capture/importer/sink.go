@@ -239,7 +239,7 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 //     and clocks keeps the results.
 //   - captureTimes is when a capture was running. A repeated End of Session is added only if it was sent outside those times.
 func (s sink) newTake(rec *store.Recording) *take {
-	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: rec.View().Archive()}, channel: s.channel, contribution: new(contribution)}
+	t := &take{Recording: rec, Archive: rec.View().Archive(), channel: s.channel, contribution: new(contribution)}
 	rec.GiveWay(func() { t.isTakenOver.Store(true) }) // A capture that starts takes precedence.
 	rec.SetTimestamps(s.im.Timestamps)
 	t.heldBefore = everHeld(rec.View())

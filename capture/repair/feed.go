@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast/support/brief"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
 )
 
@@ -89,7 +88,7 @@ func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
 		// compared. If our last recording is much older, it ends newDay after that instead, which skips the days on which we
 		// have nothing to compare. newDay is the silence that separates two trading days, and a period is twice as long.
 		until := min(found.theirs[0].From-1, found.ours[len(found.ours)-1].To+newDay)
-		earlier := listing.Query{Channel: c.query.Channel, Times: store.Times{From: until - 2*newDay, To: until}, IsBrief: true}
+		earlier := listing.Query{Channel: c.query.Channel, From: until - 2*newDay, To: until, IsBrief: true}
 		found, err = newPairing(ctx, c.Archive, c.site, earlier)
 		if err != nil {
 			return err

@@ -47,7 +47,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
 		if !isLateJoin {
 			reached := min(until, firstAnnounced(r, d.Range.Next, since))
-			ends = append(ends, lostEnd{next: d.Range.Next, Times: store.Times{From: since, To: reached}})
+			ends = append(ends, lostEnd{next: d.Range.Next, From: since, To: reached})
 		}
 		since = until
 	}
@@ -59,7 +59,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		hadFullDisk := listing.RefusedTime(r.View) != 0
 		isUntimed := isCopy && !hadFullDisk && announced == store.Forever
 		reached := min(announced, r.To)
-		ends = append(ends, lostEnd{next: next, Times: store.Times{From: reached, To: reached}, isUntimed: isUntimed})
+		ends = append(ends, lostEnd{next: next, From: reached, To: reached, isUntimed: isUntimed})
 	}
 	return ends
 }

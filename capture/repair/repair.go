@@ -297,7 +297,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	report := &Report{Session: j.ours.Ref().String(), AuditLog: j.restoredLines, Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
+	report := &Report{Session: j.ours.Ref().String(), AuditLog: j.restoredLines, Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}
 	found, err = j.restoreFiles(ctx, a, found, report)
 	if err != nil {
 		return nil, err

@@ -514,13 +514,13 @@ func TestEachKeptEndOfTheOtherSiteIsCopiedOnce(t *testing.T) {
 	t.Parallel()
 	const hour = 3600 * second
 	theirs := newSite(t, func(w *store.Recording) { appendRange(t, w, moldcast.Range{First: 1, Next: 11}, 1, 16*hour) })
-	list, err := listing.All(t.Context(), theirs, listing.Query{Times: store.Times{From: second, To: 48 * hour}})
+	list, err := listing.All(t.Context(), theirs, listing.Query{From: second, To: 48 * hour})
 	if err != nil {
 		t.Fatal(err)
 	}
 	split := &channelSync{Sync: NewSync(theirs, "test", slog.New(slog.DiscardHandler)), pairing: new(pairing)}
 	for next, at := range map[moldcast.Seq]moldcast.Stamp{21: 22 * hour, 31: 23 * hour, 41: 25 * hour} {
-		end := lostEnd{next: next, Times: store.Times{From: at, To: at}}
+		end := lostEnd{next: next, From: at, To: at}
 		if err := split.create(split.self(), end.asRecording(list[0])); err != nil {
 			t.Fatal(err)
 		}

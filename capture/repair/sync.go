@@ -357,8 +357,7 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	// The new recording joins the pairing, so that this round fills it. It has no message to compare yet.
 	ours := listing.Describe(w.View())
 	ours.Times = theirs.Times
-	p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
-	p.Agreement = compare.Incomparable
+	p := pair{ours: ours, theirs: theirs, source: site.open(theirs), Agreement: compare.Incomparable}
 	c.pairing.ours = append(c.pairing.ours, ours)
 	c.pairing.pairs = append(c.pairing.pairs, p)
 	return nil

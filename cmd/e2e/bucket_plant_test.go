@@ -25,7 +25,7 @@ type plantNode struct {
 }
 
 func newPlantNode(t *testing.T, s *s3test.Server, number int, hours string) *plantNode {
-	n := &plantNode{plant: plant{t: t, dir: machine(t, s)}}
+	n := &plantNode{t: t, dir: machine(t, s)}
 	text := "bucket: " + plainURL + "\nchannels:\n"
 	for channel := 2 * number; channel < 2*number+2; channel++ {
 		group := newGroup(t, channel+1)

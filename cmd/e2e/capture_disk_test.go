@@ -179,7 +179,7 @@ func TestCaptureSurvivesAFullDisk(t *testing.T) {
 	if !ok {
 		return
 	}
-	d := &fillingDisk{dir: dir, bigFeed: bigFeed{t: t, src: NewSourceOf(t, 1<<20, 0, 1, BigPacket), next: 1, pace: Pacer{Rate: 8000}}}
+	d := &fillingDisk{dir: dir, t: t, src: NewSourceOf(t, 1<<20, 0, 1, BigPacket), next: 1, pace: Pacer{Rate: 8000}}
 	d.start("--strict")
 	d.send(300, 0)
 	d.waitDurable()

@@ -102,10 +102,7 @@ func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Ses
 		} else if err != nil {
 			return err
 		}
-		p := merge.Packet{Line: peerLine, Stamp: l.clock.Wall()}
-		p.Session = session
-		p.First = max(conn.Next(), e.Range.Next)
-		p.Kind = moldcast.Heartbeat
+		p := merge.Packet{Line: peerLine, Stamp: l.clock.Wall(), Session: session, First: max(conn.Next(), e.Range.Next), Kind: moldcast.Heartbeat}
 		if e.Kind == soup.End {
 			p.Kind = moldcast.End
 		}

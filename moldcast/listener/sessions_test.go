@@ -139,7 +139,7 @@ func playPhases(t *testing.T, cfg Config, phases []phase, isServerDead bool) (ma
 	var senders sync.WaitGroup
 	defer senders.Wait()
 	defer cancel()
-	r := &feedRun{feedPlan: feedPlan{size: 12, server: healthyServer}, head: 201, random: envtest.Rand(0, 0)}
+	r := &feedRun{size: 12, server: healthyServer, head: 201, random: envtest.Rand(0, 0)}
 	r.network = mcasttest.NewNetwork(mcasttest.Config{})
 	if isServerDead {
 		r.server = deadServer

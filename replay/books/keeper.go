@@ -104,7 +104,7 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 		}
 		j := earlier[v]
 		if j == nil {
-			j = &job{indexer: indexer{opener: k.opener, view: v}}
+			j = &job{opener: k.opener, view: v}
 		}
 		k.jobs[v] = j
 		err := k.update(ctx, j, since[i.Channel])

@@ -117,10 +117,11 @@ func Of(ctx context.Context, s span.Span, q Query) (Moment, error) {
 	}
 	at := instant.time.UTC()
 	v := s.View
-	a := &answer{query: q, view: v, instant: instant, Moment: Moment{
+	a := &answer{
+		query: q, view: v, instant: instant,
 		Recording: v.Ref().String(), Clock: books.Arrival, At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
 		Symbol: strings.ToUpper(q.Symbol), Messages: []Message{}, Notes: []string{},
-	}}
+	}
 	if err := a.findSeqs(); err != nil {
 		return Moment{}, err
 	}

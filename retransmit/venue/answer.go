@@ -184,9 +184,7 @@ func (a *answer) packets(framing feed.Framing, size int) (packets [][]byte) {
 	}
 	for _, rest := range a.pieces {
 		rest.Header.Sent = cmp.Or(rest.Header.Sent, rest.Time)
-		p := feed.Packet{Unit: a.rec.View.Feed().Unit}
-		p.Kind = moldcast.Data
-		p.Session = a.rec.View.Ref().Session
+		p := feed.Packet{Unit: a.rec.View.Feed().Unit, Kind: moldcast.Data, Session: a.rec.View.Ref().Session}
 		for rest.Msgs.Len() > 0 {
 			p.First = rest.First
 			p.Header = rest.Header

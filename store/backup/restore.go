@@ -183,7 +183,7 @@ func (r *restoration) addRecordings(ctx context.Context) error {
 	if err := r.to.checkNames(refs); err != nil {
 		return err
 	}
-	meter := background.Meter{Progress: store.Progress{Total: uint64(len(r.recordings))}, Report: r.Progress}
+	meter := background.Meter{Total: uint64(len(r.recordings)), Report: r.Progress}
 	for _, ref := range refs {
 		if err := r.recordings[ref].addFiles(ctx); err != nil {
 			return err

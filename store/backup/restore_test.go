@@ -193,7 +193,7 @@ func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
 	Must(run(d, "/a", "/b"))
 	Equal(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
 	Equal(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, nil)
-	r := Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/small", "/b", bucketURL))
+	r := Must(restoreWith(d, RestoreOptions{KeepLocal: time.Nanosecond}, "/small", "/b", bucketURL))
 	Equal(t, "left in the bucket", r.InBucket, 1)
 	Equal(t, "faults", r.Faults, nil)
 	Equal(t, "messages", messagesIn(t, d, "/small", Day1), []moldcast.Range{Between(1, 101)})
@@ -335,7 +335,7 @@ func TestKeepLocalLeavesWhatARestoreHasBroughtBack(t *testing.T) {
 		Check(upload(d, bucketURL, time.Nanosecond))
 		Equal(t, "after an upload", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 101)})
 	}
-	Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/again", "/a", bucketURL))
+	Must(restoreWith(d, RestoreOptions{KeepLocal: time.Nanosecond}, "/again", "/a", bucketURL))
 	Equal(t, "after the next loss", messagesIn(t, d, "/again", Day1), []moldcast.Range{Between(1, 101)})
 }
 

@@ -313,7 +313,7 @@ func (c *client) sealWithin(b *s3.Bucket, versions []s3.Object) (*sealObject, er
 			return nil, err // The bucket cannot be reached, which says nothing about this version.
 		}
 		if err == nil {
-			return &sealObject{Info: segment.Info{Summary: seal.Summary, Size: table.Size}}, nil
+			return &sealObject{Summary: seal.Summary, Size: table.Size}, nil
 		}
 	}
 	return nil, nil

@@ -44,7 +44,7 @@ func (u *uploader) uploadSegments(ctx context.Context, a *store.Archive, due map
 	if len(due) == 0 {
 		return nil, nil
 	}
-	m := background.Meter{Progress: store.Progress{Total: u.backlog(a).Bytes}, Report: progress}
+	m := background.Meter{Total: u.backlog(a).Bytes, Report: progress}
 	var sent []*transfer
 	confirmed := time.Now()
 	fileErr, err = eachFile(ctx, a, func(f store.File) (stop bool, err error) {

@@ -19,7 +19,6 @@ import (
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/segment"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/verify"
@@ -110,7 +109,7 @@ func TestALocalCopyStaysIfTheBucketCannotReplaceIt(t *testing.T) {
 			n.Flip(firstSegment, 8*20_000)
 		},
 		"the seal is that of another segment": func(_ *node, o s3test.Object) {
-			other := sealObject{Info: segment.Info{Summary: segment.Summary{Recording: Day2.String(), Number: 1}}}
+			other := sealObject{Recording: Day2.String(), Number: 1}
 			seals := s.Objects(s3test.Locked, sibling(o.Key, sealSuffix))
 			s.Put(s3test.Locked, seals[0].Key, history.WithChecksum(Must(json.Marshal(other))))
 			s.RemoveVersion(s3test.Locked, seals[0])

@@ -124,7 +124,7 @@ func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
 	Check(errors.Join(node.Hold(Day1, "case 18", "me"), node.Release(Day1, "closed", "me"), Upload(Ctx, node, nil)))
 	Equal(t, "held", Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me")).Held, []string{Day1.String()})
 
-	ahead := Options{Options: store.Options{Clock: func() time.Time { return time.Now().Add(time.Hour) }}}
+	ahead := Options{Clock: func() time.Time { return time.Now().Add(time.Hour) }}
 	Check(openURL(t, plainURL, ahead).Release(Day1, "closed", "me"))
 	if openURL(t, plainURL, Options{}).Hold(Day1, "case 19", "me") == nil {
 		t.Error("a hold before the time of the last release has no effect, and no error")

@@ -32,13 +32,14 @@ const maxNamed = 300
 
 // hoursOf returns the line of a statement about a day, and whether the day had trading hours that are over.
 func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
-	text := fmt.Sprintf("%s, %s to %s", day.Verdict, day.From.UTC().Format(time.RFC3339), day.To.UTC().Format(time.RFC3339))
+	var text strings.Builder
+	text.WriteString(fmt.Sprintf("%s, %s to %s", day.Verdict, day.From.UTC().Format(time.RFC3339), day.To.UTC().Format(time.RFC3339)))
 	for _, r := range day.Recordings[:min(len(day.Recordings), maxNamed)] {
-		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
+		text.WriteString(fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r)))
 	}
 	isTradingDay := day.Hours != "" && day.Absence != verify.Closed // Closed means a weekend or a holiday.
 	isOver := isTradingDay && !now.Before(day.To)
-	return statement.Hours{Key: hoursKey(day.Date, day.Channel), Text: text}, isOver
+	return statement.Hours{Key: hoursKey(day.Date, day.Channel), Text: text.String()}, isOver
 }
 
 func hoursKey(date, channel string) string { return "hours " + date + " " + channel }

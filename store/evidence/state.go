@@ -31,7 +31,7 @@ type recordingState struct {
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is not complete unless the listed
 // messages are the whole recording.
 func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
-	info := store.Info{Assessment: store.Assessment{Verdict: store.Incomplete}}
+	info := store.Info{Verdict: store.Incomplete}
 	var listed moldcast.Set
 	for _, r := range stated.Stored {
 		listed.Add(r.Range)

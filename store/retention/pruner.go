@@ -69,7 +69,7 @@ func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 		r.MaxBytes = math.MaxInt64
 	}
 	return &pruner{
-		Report:  Report{DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{}},
+		DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{},
 		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{}, firstUnloaded: math.MaxUint64, decisionsRead: -1,
 	}
 }

@@ -138,8 +138,7 @@ func (d *draft) write(src io.Reader) error {
 			return err
 		}
 		h.Write(piece.Bytes())
-		r := record.Record{Kind: record.KindBytes, Body: piece.Bytes()}
-		r.First = moldcast.Seq(s.Bytes) // In a snapshot, this field of a record has its offset.
+		r := record.Record{Kind: record.KindBytes, Body: piece.Bytes(), First: moldcast.Seq(s.Bytes)} // In a snapshot, First is the offset.
 		encoded = r.AppendTo(encoded[:0], s.Magic)
 		if _, err := f.Write(encoded); err != nil {
 			return err

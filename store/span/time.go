@@ -177,7 +177,7 @@ type End struct {
 // Length returns the End of a period with a length. The text is how it was typed.
 func Length(text string, length time.Duration) End {
 	const maxLength = 100 * 365 * 24 * time.Hour // The end must fit into a Stamp.
-	return End{Time: Time{text: text}, IsLength: true, length: min(length, maxLength)}
+	return End{text: text, IsLength: true, length: min(length, maxLength)}
 }
 
 // after returns the end of a period with this beginning. Only a length depends on it.

@@ -255,7 +255,7 @@ func (s *sample) addFetched(p moldcast.Piece) {
 	}
 	for q := p.First; s.venue.isTimed && p.Msgs.Len() > 0; q++ {
 		if at := s.venue.timeOf(p.Msgs.Next(), &p); 0 < at && at <= p.Arrival {
-			s.add(judge.Packet{Observation: store.Observation{First: q, Next: q + 1, Time: at}, Clock: s.clockOf(judge.Venue), IsFetched: true})
+			s.add(judge.Packet{First: q, Next: q + 1, Time: at, Clock: s.clockOf(judge.Venue), IsFetched: true})
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (c *consoleCommand) showFiles(ctx context.Context, files []string) error {
 		}
 		return err
 	}
-	source := sourceNames{names: files, fileOptions: fileOptions{showsStorage: true, begin: listen, progress: progress.Update}}
+	source := sourceNames{names: files, showsStorage: true, begin: listen, progress: progress.Update}
 	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		// If there are many recordings, the server loads and judges only the recent ones. The user wants to see all recordings
 		// of the files, so they are loaded here.

@@ -87,7 +87,7 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
-	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: true}}
+	source := sourceNames{names: names, needed: names, showsStorage: true}
 	mostInDetail := min(len(names), fewRecordings) // A few recordings that the user has named one by one get no table.
 	err := c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)

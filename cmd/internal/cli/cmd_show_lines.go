@@ -45,11 +45,12 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 		term.Fprintf(w, "\nThe lines have no measurements for this period. A running capture stores them up to 11 s later.\n")
 		return
 	}
-	titles := "\nSECOND"
+	var titles strings.Builder
+	titles.WriteString("\nSECOND")
 	for _, l := range lines.Lines {
-		titles += strings.ReplaceAll("\t@ PACKETS\tFASTEST\tLINE LOSS\tLAG, MAX", "@", l.Line)
+		titles.WriteString(strings.ReplaceAll("\t@ PACKETS\tFASTEST\tLINE LOSS\tLAG, MAX", "@", l.Line))
 	}
-	t := term.NewTable(w, titles)
+	t := term.NewTable(w, titles.String())
 	defer t.Flush()
 	for i := range lines.Lines[0].Steps {
 		from := lines.From.Add(time.Duration(int64(i)*lines.StepSeconds) * time.Second)

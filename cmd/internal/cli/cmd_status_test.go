@@ -18,7 +18,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -225,7 +224,7 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 		{
 			Channel: "itch", State: capture.StateOK, Rate: capture.Rate{Messages: 12345.6},
 			Lines: []capture.LineStatus{
-				{Line: "A", Addr: "239.0.0.1:1", State: "live", LineCounters: measure.LineCounters{Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750}, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
+				{Line: "A", Addr: "239.0.0.1:1", State: "live", Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
 				{Line: "B", Addr: "239.0.0.2:1", State: "silent"},
 			},
 			Sessions: []capture.SessionStatus{
@@ -279,7 +278,7 @@ func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 	}
 	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
 	d.Omitted.Pruned, d.Omitted.Older = 2, 3
-	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
+	d.Requests = &retransmit.Report{Requests: 9, Answered: 6, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
 	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many serving S0 ended 1..1233", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "stopped", Fault: "a segment is missing"}

@@ -95,7 +95,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		request.Period = c.periodOf
 	}
 	c.checksLogs = true // A bucket must read its audit logs anew, because its cache would hide their damage.
-	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: c.json}}
+	source := sourceNames{names: names, needed: names, showsStorage: c.json}
 	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		request.Names = names
 		return c.verify(ctx, a, request)

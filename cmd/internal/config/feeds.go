@@ -16,7 +16,7 @@ import (
 // addFeed reads one element of the list feeds, and adds its framing to Config.Feeds.
 func (d *decoder) addFeed(n *yaml.Node, path string) {
 	var name string
-	var text string // the other keys, as "KEY=VALUE KEY=VALUE "
+	var text strings.Builder // the other keys, as "KEY=VALUE KEY=VALUE "
 	seen := map[string]bool{}
 	faultsBefore := len(d.faults)
 	for pair := range slices.Chunk(d.pairs(n, path), 2) {
@@ -29,14 +29,14 @@ func (d *decoder) addFeed(n *yaml.Node, path string) {
 		} else if err := feed.CheckSpecKey(key, value); err != nil {
 			d.faultf(node, path+"."+key, "%v", err)
 		} else {
-			text += fmt.Sprintf("%s=%s ", key, value)
+			text.WriteString(fmt.Sprintf("%s=%s ", key, value))
 		}
 		seen[key] = true
 	}
 	if len(d.faults) > faultsBefore { // An incomplete description would only cause further faults.
 		return
 	}
-	spec, err := feed.NewFramingSpec(name, text)
+	spec, err := feed.NewFramingSpec(name, text.String())
 	if err != nil {
 		d.faultf(n, path, "%v", err)
 		return

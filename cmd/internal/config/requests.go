@@ -52,7 +52,7 @@ func ParseServer(text string) (s Server, err error) {
 	}
 	s.Addr = addr
 	s.text = text
-	var others string // the options that package recovery parses
+	var others strings.Builder // the options that package recovery parses
 	for _, part := range parts[1:] {
 		key, value, _ := strings.Cut(part, "=")
 		n, numberErr := strconv.ParseUint(value, 10, 64)
@@ -71,10 +71,10 @@ func ParseServer(text string) (s Server, err error) {
 		case "interface":
 			s.Interface = value
 		default:
-			others += "," + part
+			others.WriteString("," + part)
 		}
 	}
-	s.Options, err = recovery.ParseOptions(others)
+	s.Options, err = recovery.ParseOptions(others.String())
 	if err == recovery.ErrUnknownOption {
 		err = fmt.Errorf("%w; want answers=G:P, login=FILE, product=N, channel=N, interface=NAME, quota=N or window=N", err)
 	}

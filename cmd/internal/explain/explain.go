@@ -84,7 +84,7 @@ func IntactFiles(list []verify.Recording) string {
 
 // Findings lists why a recording is not complete. It counts the lost messages, and does not name them.
 func Findings(info store.Info) []string {
-	_, findings := Parts([]verify.Recording{{Summary: store.Summary{Info: info}}}, FullClause)
+	_, findings := Parts([]verify.Recording{{Info: info}}, FullClause)
 	lost := info.Missing - info.Awaited // The awaited messages are still being requested.
 	clauses := Counted(lost, "message", " lost") + findings
 	return strings.Split(clauses, "; ")[1:] // Nothing precedes the first "; ".

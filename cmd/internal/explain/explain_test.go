@@ -11,10 +11,10 @@ import (
 func TestTheLastLineStaysShortAndNamesWhatIsMissing(t *testing.T) {
 	var list []store.Summary
 	for i := range uint64(20) {
-		info := store.Info{Channel: strings.Repeat("c", 40), Extent: store.Extent{Messages: 1 << 40, Missing: 155, NeverRecorded: i}}
-		info.UnknownSender = i > 2
-		info.PrunedMessages = i / 5 << 40
-		info.Unsequenced = i / 10 << 40
+		info := store.Info{Channel: strings.Repeat("c", 40), Messages: 1 << 40, Missing: 155, NeverRecorded: i,
+			UnknownSender:  i > 2,
+			PrunedMessages: i / 5 << 40,
+			Unsequenced:    i / 10 << 40}
 		list = append(list, store.Summary{Info: info, HoleList: make([]moldcast.Hole, 155)})
 		if line := VerdictLine(list); len(line) > 200 || !strings.Contains(line, " lost") {
 			t.Fatalf("the line has %d characters: %s", len(line), line)

@@ -224,7 +224,7 @@ func busyNode() Document {
 	d.Clock = store.Clock{State: store.Synchronized}
 	d.Upload = new(bucket.Backlog)
 	d.Live = new(live.Stats)
-	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Answered: 7}, Refused: map[string]uint64{"missing": 13}}
+	d.Requests = &retransmit.Report{Answered: 7, Refused: map[string]uint64{"missing": 13}}
 	d.Streams = &retransmit.StreamReport{
 		States: map[retransmit.ReaderState]int{retransmit.ReaderHistory: 2},
 		List:   []retransmit.ReaderInfo{{Lag: 70}, {Lag: 9}},

@@ -26,7 +26,7 @@ func TestRetransmitNodeReportsServedSessions(t *testing.T) {
 		}},
 		{Channel: "b", State: "degraded", Sessions: []retransmit.ServedSession{{Session: "BAD", Take: 1, State: "stopped", Fault: "a segment is missing"}}},
 	}
-	url := serve(t, Config{Describe: always(Document{Role: RoleRetransmit, Served: served, Requests: &retransmit.Report{Stats: retransmit.Stats{Requests: 7}}})})
+	url := serve(t, Config{Describe: always(Document{Role: RoleRetransmit, Served: served, Requests: &retransmit.Report{Requests: 7}})})
 	_, body := get(t, url+"/status")
 	var doc Document
 	if err := json.Unmarshal([]byte(body), &doc); err != nil {

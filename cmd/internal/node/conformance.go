@@ -18,15 +18,17 @@ import (
 // ListenScenario opens the request and snapshot servers of a scenario on the loopback, in the protocols of its feed. It builds
 // the keys that a user would configure, so that the servers are the same as those of a node.
 func ListenScenario(service conformance.Service) (conformance.Servers, error) {
-	noLimits := &config.Config{Requests: config.Requests{RatePerClient: new(0.0)}} // A rate of 0 is no limit.
+	noLimits := &config.Config{RatePerClient: new(0.0)} // A rate of 0 is no limit.
 	s := newServices(noLimits, slog.New(slog.DiscardHandler))
 	s.images = service.Images
 	s.tap = service.Tap // lets the scenario see the traffic of the sockets
 	// Only the interface and the options for sending are wanted here, so the address stays empty.
 	s.send = conformance.SendConfig(netip.AddrPort{})
 	addr := config.Service(conformance.Loopback.String())
-	keys := config.Services{Feed: service.Feed, Interface: s.send.Interface, Requests: addr + config.Service(service.Options.String())}
-	keys.SnapshotGroup = config.SnapshotGroups{Snapshots: service.Snapshots, Orders: service.Orders, Definitions: service.Definitions}
+	keys := config.Services{
+		Feed: service.Feed, Interface: s.send.Interface, Requests: addr + config.Service(service.Options.String()),
+		SnapshotGroup: config.SnapshotGroups{Snapshots: service.Snapshots, Orders: service.Orders, Definitions: service.Definitions},
+	}
 	if service.HasSnapshotPort {
 		keys.SnapshotListen = []config.SnapshotPort{{Service: addr}}
 	}

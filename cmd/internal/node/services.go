@@ -68,7 +68,7 @@ func newShared(images venue.Images) *shared {
 }
 
 func (sh *shared) newServices(c *config.Config, log *slog.Logger, names *resolver) *Services {
-	return &Services{sockets: sockets{host: mcast.HostOrSystem(c.Host.Host), resolver: names}, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
+	return &Services{host: mcast.HostOrSystem(c.Host.Host), resolver: names, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
 }
 
 // newServices returns the Services of a process that is no node, such as a replay. They have nobody to share limits with.

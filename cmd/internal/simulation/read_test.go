@@ -67,7 +67,7 @@ func (s *site) read(name string, d depth) *content {
 	var p *process
 	w.locked(func() { p = s.machine.newReader() })
 	defer w.locked(p.end)
-	a, err := bucket.Open(name, bucket.Options{Options: store.Options{FS: p.disk, Clock: p.Now}, Dial: p.DialStream})
+	a, err := bucket.Open(name, bucket.Options{FS: p.disk, Clock: p.Now, Dial: p.DialStream})
 	if err != nil {
 		c.err = err
 		return c

@@ -160,7 +160,7 @@ func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
 //	7 is sent again    shows 7 and 8, because the server had the same take before and after it sent 8
 func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) Shown {
 	next := first + moldcast.Seq(msgs.Len())
-	shown := Shown{Range: moldcast.Range{First: first, Next: next}}
+	shown := Shown{First: first, Next: next}
 	if above, isPending := s.pending.Cut(moldcast.Range{First: next, Next: math.MaxUint64}); isPending {
 		// This packet repeats the message below pending boundaries.
 		shown.Next = above.Next

@@ -122,7 +122,7 @@ func (ls *Lines) open(at moldcast.Stamp, first moldcast.Seq) *openSecond {
 		ls.closeOldest()
 	}
 	s := ls.second(ls.opened)
-	*s = openSecond{Range: moldcast.Range{First: first}, from: at, to: at, openedAt: ls.ticks}
+	*s = openSecond{First: first, from: at, to: at, openedAt: ls.ticks}
 	ls.opened++
 	return s
 }

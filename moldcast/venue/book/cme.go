@@ -21,7 +21,7 @@ import (
 // A Decoder keeps the parts in d.parts, and the time of the newest one in d.latest. Books holds the Book of each symbol, and
 // counts bad messages in Checks. A book with a Fault is degraded: its levels cannot be trusted.
 
-var cmeVenue = &venue{adapter: adapter{clock: lastEvent}}
+var cmeVenue = &venue{clock: lastEvent}
 
 // MaxAhead is the number of messages that a caller may decode before it applies the first one. It must be 256, because
 // partDecoder.index has one byte.

@@ -67,7 +67,7 @@ type loopSigns struct {
 
 // littleIs returns the condition that the little-endian field at offset has one of the values.
 func littleIs(offset, width int, values ...uint64) condition {
-	return condition{field: field{offset: offset, width: width, isLittle: true}, values: values}
+	return condition{offset: offset, width: width, isLittle: true, values: values}
 }
 
 // loopSignsOf has the venues that send snapshots to a group. HKEX and Euronext mark only the end of a round,

@@ -116,12 +116,14 @@ func newProtocol(p Protocol, header []field, table []message) *Protocol {
 func (p *Protocol) compile(m message) *layout {
 	l := &layout{name: m.name, code: uint64(m.code), size: p.typeAt + p.typeSize}
 	for _, f := range m.fields {
-		s := slot{name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding}
-		s.limit = p.possible[f]
-		s.reach = f.size
-		s.since = p.since[f]
-		s.signed = slices.Contains([]kind{signed, instant}, f.kind) || f.kind == price4 && f.size == 8
-		s.decimals = priceDecimals[f.kind]
+		s := slot{
+			name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding,
+			limit:    p.possible[f],
+			reach:    f.size,
+			since:    p.since[f],
+			signed:   slices.Contains([]kind{signed, instant}, f.kind) || f.kind == price4 && f.size == 8,
+			decimals: priceDecimals[f.kind],
+		}
 		l.slots = append(l.slots, s)
 		switch f.kind {
 		case scaled: // A second field at the same place shows the plain integer while the decimals are unknown.

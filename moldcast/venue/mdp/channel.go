@@ -87,8 +87,7 @@ type state struct {
 // NewChannel returns a Channel before packet 1. It calls define for an instrument whose first entry precedes its definition.
 func NewChannel(define func(id int32) Definition, l Listener) *Channel {
 	return &Channel{
-		state:  state{Products: map[Product]Status{}},
-		define: define, listener: l, byID: map[int32]*Instrument{}, byName: map[string]*Instrument{},
+		Products: map[Product]Status{}, define: define, listener: l, byID: map[int32]*Instrument{}, byName: map[string]*Instrument{},
 	}
 }
 

@@ -40,7 +40,7 @@ type Product struct{ Group, Asset string }
 
 // Undefined returns the defaults for an instrument without a definition. Its symbol is its id. The depth 0 means UsualDepth.
 func Undefined(id int32, depth int) Definition {
-	return Definition{Terms: Terms{ID: id, Symbol: nameOf(id), Depth: cmp.Or(depth, UsualDepth), ImpliedDepth: impliedDepth, DisplayFactor: one}}
+	return Definition{ID: id, Symbol: nameOf(id), Depth: cmp.Or(depth, UsualDepth), ImpliedDepth: impliedDepth, DisplayFactor: one}
 }
 
 func nameOf(id int32) string { return strconv.Itoa(int(id)) }

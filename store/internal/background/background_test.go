@@ -45,7 +45,7 @@ func TestLastFailureKeepsTheFirstTimeAndTheLatestError(t *testing.T) {
 
 func TestMeterStopsAtItsTotal(t *testing.T) {
 	var reports []background.Progress
-	m := background.Meter{Progress: background.Progress{Total: 10}}
+	m := background.Meter{Total: 10}
 	m.Add(1)
 	m.Report = func(p background.Progress) { reports = append(reports, p) }
 	m.Add(5)

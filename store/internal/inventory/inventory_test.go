@@ -25,7 +25,7 @@ func eachInput(yield func(inventory.Input) bool) {
 	log := inventory.NewLog()
 	log.Apply(sealed(1, ref.String()), 1)
 	described := func(hash string) *segment.Info {
-		return &segment.Info{Summary: segment.Summary{Number: 1, Magic: 1}, SHA256: hash}
+		return &segment.Info{Number: 1, Magic: 1, SHA256: hash}
 	}
 	for _, recorded := range []inventory.Recorded{{}, log.Of(ref.String())} {
 		for _, description := range []*segment.Info{nil, described(""), described("logged"), described("other")} {
@@ -95,7 +95,7 @@ func TestAGapConcernsOnlyTheRecordingsThatMayHaveBegunBeforeIt(t *testing.T) {
 	log.Apply(sealed(3, "a/AFTER"), 30)
 	gaps := log.Gaps([]history.Break{{At: 20}})
 	concerns := func(name string, firstSegment uint64) bool {
-		segments := []inventory.Segment{{Info: &segment.Info{Summary: segment.Summary{Number: firstSegment}}}}
+		segments := []inventory.Segment{{Info: &segment.Info{Number: firstSegment}}}
 		return gaps[0].Concerns(new(log.Of(name)), segments)
 	}
 	Equal(t, "before", concerns("a/BEFORE", 1), true)

@@ -44,8 +44,8 @@ func create(d disk.Dir) *journal.Writer {
 // write appends a record that is longer than a page. Its First identifies it.
 func write(w *journal.Writer, run uint16, first moldcast.Seq) record.Span {
 	at := w.Size()
-	r := record.Record{Kind: record.KindPackets, Run: run, Body: bytes.Repeat([]byte{1}, 5000)}
-	r.First = first
+	r := record.Record{Kind: record.KindPackets, Run: run, Body: bytes.Repeat([]byte{1}, 5000),
+		First: first}
 	Check(w.Write(r.AppendTo(nil, w.Slot.Magic)))
 	return record.Span{At: at, End: w.Size()}
 }
@@ -237,9 +237,9 @@ func TestScannerFollowsAGrowingJournal(t *testing.T) {
 
 func TestCheckRefusesWhatNoWriterStores(t *testing.T) {
 	for _, r := range []record.Record{
-		{Kind: record.KindPackets, TimedRange: ledger.TimedRange{First: 0, Next: 5}},
-		{Kind: record.KindPackets, TimedRange: ledger.TimedRange{First: 5, Next: 5}},
-		{Kind: record.KindBlock, TimedRange: ledger.TimedRange{First: 1, Next: 5}},
+		{Kind: record.KindPackets, First: 0, Next: 5},
+		{Kind: record.KindPackets, First: 5, Next: 5},
+		{Kind: record.KindBlock, First: 1, Next: 5},
 		{Kind: record.KindNotes, Body: []byte("{")},
 	} {
 		if _, ok := journal.Check(r); ok {

@@ -136,7 +136,7 @@ func (s *script) add(at moldcast.Stamp, words []string) {
 	switch name := words[0]; name {
 	case "start":
 		s.Processes = append(s.Processes, uptime.Process{
-			Times: Times{From: at, To: at}, Node: s.node, FirstFile: uint64(len(s.Processes) + 1),
+			From: at, To: at, Node: s.node, FirstFile: uint64(len(s.Processes) + 1),
 			HasStart: true, IsSynchronized: slices.Contains(words, "synchronized"),
 		})
 		s.IsRunning = true
@@ -149,10 +149,10 @@ func (s *script) add(at moldcast.Stamp, words []string) {
 	case "file":
 		s.eof.To = at
 		s.BetweenFiles = append(s.BetweenFiles, s.eof)
-		s.Watched = append(s.Watched, Period{Times: Times{From: at, To: Forever}})
+		s.Watched = append(s.Watched, Period{From: at, To: Forever})
 		s.IsImported = true
 	case "eof":
-		s.eof = uptime.Outage{Times: Times{From: at}, IsOrderly: true}
+		s.eof = uptime.Outage{From: at, IsOrderly: true}
 		s.Watched[len(s.Watched)-1].To = at
 	default:
 		if s.held[name] == nil {

@@ -117,7 +117,7 @@ func TestLedgerAgreesWithAModel(t *testing.T) {
 }
 
 func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
-	l := ledger.Ledger{Facts: ledger.Facts{WantedFrom: 1}}
+	l := ledger.Ledger{WantedFrom: 1}
 	l.Pruned.Add(Between(5, 10))
 	l.AddHeld(timed(Between(10, 20)))
 	l.Pruned.Add(Between(25, 30))
@@ -160,7 +160,7 @@ func TestOnlyALostBeginningConcernsTheDateOfTheFirstHeartbeat(t *testing.T) {
 }
 
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
-	l := ledger.Ledger{Facts: ledger.Facts{End: 10, AnnouncedNext: 15}}
+	l := ledger.Ledger{End: 10, AnnouncedNext: 15}
 	l.AddHeld(timed(Between(1, 10)))
 	Equal(t, "ended", l.Ended(), true)
 	Equal(t, "limit", l.HighWaterMark(), 10)

@@ -101,16 +101,14 @@ func Parse(b []byte, m Magic) (r Record, ok bool) {
 		return r, false
 	}
 	return Record{
-		Kind: Kind(b[12]),
-		Run:  be.Uint16(b[13:]),
-		Raw:  be.Uint32(b[15:]),
-		TimedRange: ledger.TimedRange{
-			First: moldcast.Seq(be.Uint64(b[19:])),
-			Next:  moldcast.Seq(be.Uint64(b[27:])),
-			From:  moldcast.Stamp(be.Uint64(b[35:])),
-			To:    moldcast.Stamp(be.Uint64(b[43:])),
-		},
-		Body: b[HeaderSize:size],
+		Kind:  Kind(b[12]),
+		Run:   be.Uint16(b[13:]),
+		Raw:   be.Uint32(b[15:]),
+		First: moldcast.Seq(be.Uint64(b[19:])),
+		Next:  moldcast.Seq(be.Uint64(b[27:])),
+		From:  moldcast.Stamp(be.Uint64(b[35:])),
+		To:    moldcast.Stamp(be.Uint64(b[43:])),
+		Body:  b[HeaderSize:size],
 	}, true
 }
 

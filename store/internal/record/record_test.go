@@ -20,7 +20,7 @@ import (
 const magic record.Magic = 0x89abcdef
 
 var (
-	sample = record.Record{Kind: record.KindBytes, Run: 2, Raw: 3, TimedRange: ledger.TimedRange{First: 4, Next: 5, From: 6, To: 7}, Body: []byte("hi")}
+	sample = record.Record{Kind: record.KindBytes, Run: 2, Raw: 3, First: 4, Next: 5, From: 6, To: 7, Body: []byte("hi")}
 
 	// These bytes lie in archives. They must never change.
 	goldenRecord = Hex(`89abcdef fc15fef1 00000002 05 0002 00000003
@@ -66,7 +66,7 @@ func TestPacketFormat(t *testing.T) {
 	repaired.Flags = moldcast.Repaired
 	repaired.Arrival = 3
 	repaired.Header = moldcast.Header{Sent: 4, Offset: 5, Flags: 6}
-	r := record.Record{TimedRange: ledger.TimedRange{First: 1}, Body: goldenPackets}
+	r := record.Record{First: 1, Body: goldenPackets}
 	Equal(t, "packets", slices.Collect(r.Packets(1)), []moldcast.Piece{Packet(1, 2), repaired})
 	Equal(t, "from the second", slices.Collect(r.Packets(2)), []moldcast.Piece{repaired})
 }
@@ -117,8 +117,8 @@ func TestControlsAreDividedIntoRecordsWithoutLoss(t *testing.T) {
 	}
 	Equal(t, "same bytes", bytes.Equal(joined, all), true)
 	Equal(t, "totals", totals, record.ControlTotals{
-		Unsequenced:      1000,
-		Times:            ledger.Times{From: 5, To: 5},
+		Unsequenced: 1000,
+		From:        5, To: 5,
 		UnsequencedTimes: ledger.Times{From: 5, To: 5},
 		Announced:        ledger.Announcement{Since: 3, Next: 6, Time: 7},
 		Last:             7,

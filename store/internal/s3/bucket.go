@@ -76,7 +76,7 @@ func (b *Bucket) Stat(ctx context.Context, o Object) (s Status, err error) {
 
 func (b *Bucket) stat(ctx context.Context, o Object) (Status, error) {
 	info, err := b.client.StatObject(ctx, b.name, b.prefix+o.Key, minio.StatObjectOptions{VersionID: o.Version})
-	s := Status{Object: Object{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}}
+	s := Status{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}
 	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date"))
 	if info.Metadata.Get("X-Amz-Object-Lock-Legal-Hold") == string(minio.LegalHoldEnabled) {
 		s.Locked = "legal hold"

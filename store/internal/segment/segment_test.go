@@ -87,8 +87,8 @@ func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 	Equal(t, "raw", s.Raw, 950)
 	Equal(t, "last control", s.LastControl, 11)
 	Equal(t, "controls", s.Controls, record.ControlTotals{
-		Unsequenced:      1,
-		Times:            ledger.Times{From: 8, To: 8},
+		Unsequenced: 1,
+		From:        8, To: 8,
 		UnsequencedTimes: ledger.Times{From: 8, To: 8},
 		Announced:        ledger.Announcement{Since: 7, Next: 6, Time: 7},
 		Last:             8,

@@ -97,7 +97,7 @@ func Outages(processes []Process) (all []Outage) {
 			last = p
 		}
 	}
-	return append(all, Outage{Times: ledger.Times{From: last.To, To: ledger.Forever}})
+	return append(all, Outage{From: last.To, To: ledger.Forever})
 }
 
 func wasSetBack(previous, next *Process) bool { return previous.To > next.From+Brief }

@@ -83,7 +83,7 @@ func (p uploadedPlant) ref(channel, day int) store.Ref {
 func (p uploadedPlant) write() {
 	ctx := context.Background()
 	feed := bench.Generate(p.messages, medium.messages)
-	a := must(bucket.OpenWriter(p.dir(), bucket.Options{Options: store.Options{Batch: true}, URL: p.url()}))
+	a := must(bucket.OpenWriter(p.dir(), bucket.Options{Batch: true, URL: p.url()}))
 	defer a.Close()
 	for day := range p.days {
 		for segment := range segmentsADay {

@@ -57,9 +57,7 @@ type Sampler interface {
 
 // Answer returns an empty answer to r, which the source fills with messages.
 func (r *Request) Answer() Answer {
-	p := Answer{Source: r.Source}
-	p.Session = r.Session
-	p.Unit = r.Unit
+	p := Answer{Source: r.Source, Session: r.Session, Unit: r.Unit}
 	if r.repairer != nil && r.repairer.channel.Venue() {
 		p.repairer = r.repairer // A venue's packets need not name their session, so the answer remembers its take.
 	}

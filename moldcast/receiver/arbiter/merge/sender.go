@@ -74,7 +74,7 @@ func NewSender(now moldcast.Instant, p *Packet, isListed bool) *Sender {
 
 // StandIn returns a temporary sender on the same line, for storing packets below high without moving the position of snd.
 func (snd *Sender) StandIn(high moldcast.Seq) *Sender {
-	return &Sender{Line: snd.Line, Continuity: continuity.NewSender(snd.Continuity.Size()), position: position{high: high}}
+	return &Sender{Line: snd.Line, Continuity: continuity.NewSender(snd.Continuity.Size()), high: high}
 }
 
 // Follow puts snd into t, as if it had sent the messages below high from a port.

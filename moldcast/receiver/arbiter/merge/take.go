@@ -69,7 +69,7 @@ type Repairs interface {
 
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
 func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs) *Take {
-	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, arrivalTimes: arrivalTimes{Began: ch.Now, Seniority: moldcast.Never}}
+	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, Began: ch.Now, Seniority: moldcast.Never}
 	t.seqRegressions = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
 		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports}) // Only a MoldUDP64 server never reports a request's end.
