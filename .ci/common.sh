@@ -126,6 +126,9 @@ gotest() {
   return 1
 }
 
+# printed prints all output of the last gotest.
+printed() { jq -j '.Output // ""' "$log"; }
+
 # skipped prints a member of the events of all tests and subtests that the last gotest has skipped.
 skipped() { jq -r "select(.Action == \"skip\" and .Test) | .$1" "$log" | sort -u; }
 
@@ -144,6 +147,6 @@ raced=(
   ./capture ./store ./store/bucket ./capture/importer ./retransmit ./moldcast/transport/mcast ./cmd/e2e
   ./capture/remote ./cmd/internal/{httpd,node,term}
   ./moldcast/{listener,publisher,receiver,receiver/venues,support/ordered,venue/book}
-  ./replay ./replay/{books,books/live,export} ./retransmit/venue
+  ./replay ./replay/{books,books/live,conformance,export,inspect} ./retransmit/venue
   ./store/{cache,internal/background,internal/journal,internal/s3,internal/segment}
 )
