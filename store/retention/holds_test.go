@@ -38,7 +38,7 @@ func pruneAll(a *store.Archive) int {
 	return Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed
 }
 
-// hasOrdinaryHold reads only the manifest, which version 1.2 obeys too.
+// hasOrdinaryHold reads only the manifest.
 func hasOrdinaryHold(d *Disk, ref store.Ref) bool {
 	a := d.Reader()
 	defer a.Close()

@@ -98,7 +98,8 @@ func (c *loader) applyServe() {
 }
 
 // neededKeys lists keys of a capture that have no effect without one of some others. For most such keys, the struct tag
-// "needs" makes that an error. The keys in this list get only a warning.
+// "needs" makes that an error. The keys in this list get only a warning, so that removing one key, such as a server's
+// address, does not keep a capture from starting.
 var neededKeys = map[string][]string{
 	"allow":              {"http", "retransmit_listen", "recovery_listen", "snapshot_listen"},
 	"holidays":           {"hours"},

@@ -135,7 +135,7 @@ func FuzzSpec(f *testing.F) {
 	})
 }
 
-// With another text, an upgrade would begin a take, and version 1.1 could neither replay nor repair the recording.
+// With another text, an upgrade would begin a needless take.
 func TestB3StoresTheSpecOfVersion11(t *testing.T) {
 	const want = "header=16 heartbeat=22:2=2 heartbeat_has=none length=0:2 numbers=packets order=little sequence=4:4 session=2:2 time=8:8 unit=0:1"
 	if got := framing(t, "b3-umdf").Properties().Spec; got != want {
