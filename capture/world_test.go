@@ -649,11 +649,14 @@ func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	n, seeds := scenarioSize()
 	selects := envtest.Sampler(4)
 	for _, x := range scenarios() {
-		if !selects() {
-			continue
-		}
+		isQuick := selects()
 		for seed := range seeds {
-			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, envtest.Seed()+uint64(seed+1), n) })
+			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) {
+				if !isQuick {
+					envtest.LongOnly(t)
+				}
+				x.run(t, envtest.Seed()+uint64(seed+1), n)
+			})
 		}
 	}
 }

@@ -664,7 +664,7 @@ func TestLoginFindsItsSessionWithAnyPadding(t *testing.T) {
 
 // A server starts with the newest recordings of a large archive, and loads the others when they are requested.
 func TestALargeArchiveAnswersForEachSession(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	const sessions = 250
 	f := feed{first: 1, n: 3}
 	dir := filepath.Join(t.TempDir(), "archive")

@@ -245,7 +245,7 @@ func repairFrom(t *testing.T, peer *store.Archive, stream bool, ours venueTake, 
 
 // The late join takes two steps of the repair, which meet within a packet.
 func TestRepairRestoresAVenuesDatagrams(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	const n = 4400
 	for f, sessions := range map[moldcast.Feed][2]string{
 		iex: {iexSession, iexSession}, nyse: {"20010103", "20010101"}, cboe2: {"010101.2", "010102.2"}, cme: {"20010103", "20010101"},

@@ -89,7 +89,7 @@ func describeSelected(a *store.Archive, now time.Time, check store.Check, name s
 
 // The index may be missing, old, damaged, or that of another archive.
 func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	indexOf := func(d *Disk) []byte {
 		a := d.Reader()
 		defer a.Close()

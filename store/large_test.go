@@ -27,6 +27,7 @@ func writeGaps(a *store.Archive, gaps int, note func(*store.Recording, Seq)) {
 
 func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 	t.Parallel()
+	const manyRecordings = "more recordings with long names than one journal holds"
 	for name, write := range map[string]func(*store.Archive){
 		"gaps": func(a *store.Archive) { writeGaps(a, envtest.Size(1_000_000, 2000), func(*store.Recording, Seq) {}) },
 		"holes": func(a *store.Archive) {
@@ -34,7 +35,7 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 				r.AddHole(moldcast.Hole{Range: moldcast.Only(q), Reason: moldcast.Unrecoverable})
 			})
 		},
-		"fills from a long name": func(a *store.Archive) { // The full size exceeds one line.
+		"fills from a long name": func(a *store.Archive) { // The large size exceeds one line, and needs 8 GB of memory.
 			writeGaps(a, envtest.Size(70_000, 1200), func(r *store.Recording, q Seq) {
 				r.AddFill(store.Fill{FirstSeq: q - 1, LastSeq: q - 1, Source: strings.Repeat("s", 4000)})
 			})
@@ -44,8 +45,8 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 				r.AddControl(moldcast.ControlPacket{Kind: moldcast.Unsequenced, Next: q, Stamp: Stamp(q), Datagram: Message(Day1, 32)})
 			})
 		},
-		"recordings with long names": func(a *store.Archive) {
-			for i := range envtest.Size(2*journal.MaxRuns, 10) {
+		manyRecordings: func(a *store.Archive) {
+			for i := range journal.MaxRuns + 1 {
 				r := Must(a.Record(Named(fmt.Sprintf("%064d", i), strings.Repeat("%25", 10))))
 				Fill(r, 1, 6)
 				Check(errors.Join(r.Close(), a.Hold(r.Ref(), strings.Repeat("<", store.MaxReason), "test")))
@@ -53,6 +54,9 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == manyRecordings {
+				envtest.LongOnly(t)
+			}
 			d := NewDisk()
 			d.Options.Batch = true
 			a := d.Writer()

@@ -153,6 +153,7 @@ func TestBooksByArrivalHaveWhatHadArrived(t *testing.T) {
 }
 
 func TestEachOutputNamesItsClock(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := importDatagrams(t, flowtest.Encode(flowtest.Venues["ITCH"](), generatedFlow()[:200]))
 	for flags, clock := range map[string]books.Clock{

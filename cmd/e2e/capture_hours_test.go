@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/calendar"
@@ -37,6 +38,7 @@ func captureAfterIdleDays(t *testing.T) (dir, addr string) {
 }
 
 func TestStatusOfACaptureKeepsAMissedTradingDay(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, addr := captureAfterIdleDays(t)
 	WaitStatus(t, addr, func(map[string]any) bool {

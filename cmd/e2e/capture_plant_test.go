@@ -293,6 +293,7 @@ func TestAFaultInAReloadStopsNothingAndShowsInTheStatus(t *testing.T) {
 
 // A name with an empty label fails without a query.
 func TestNoNameKeepsTheRecordingFromStarting(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.file("login", "firm:secret\n")
@@ -313,6 +314,7 @@ channels:
 }
 
 func TestAFileWithoutServeOpensNothingNew(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.file("node.yaml", `http: 127.0.0.1:0
@@ -337,6 +339,7 @@ channels:
 }
 
 func TestASilenceAroundAReloadIsNoOutage(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.file("node.yaml", "http: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0]}]\n")

@@ -143,6 +143,7 @@ func TestAStreamClientAndALossyReceiverDoNotNoticeFiftyReloads(t *testing.T) {
 
 // No server could repair a loss, and each line lacks one packet in five.
 func TestAChangedChannelLosesNoPacket(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, rx := range []string{"udp", "auto"} {
 		p := newPlant(t)
@@ -220,6 +221,7 @@ func awaitProblems(t *testing.T, http string, isNamed bool, texts ...string) {
 }
 
 func TestAReloadThatWouldBreakWhatWorksChangesNothing(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	const right = "http: 127.0.0.1:0\nrecovery_listen: localhost:0\nchannels:\n  - {name: default, lines: [127.0.0.2:0]}\n"
@@ -366,6 +368,7 @@ func TestAChannelThatIsReplacedOnAFullDiskRecovers(t *testing.T) {
 
 // Cboe allows one connection for each login, so a second one would disturb the unchanged channel.
 func TestAChangedChannelSharesTheVenueLoginOfItsNeighbour(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	venue := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer venue.Close()
@@ -404,6 +407,7 @@ channels: [{name: a, lines: [127.0.0.1:0], gap_timeout: %dm}, {name: b, lines: [
 }
 
 func TestAcknowledgementsWithoutARouteAreAProblem(t *testing.T) {
+	envtest.LongOnly(t)
 	if !envtest.InNamespace(t) {
 		return
 	}
@@ -427,6 +431,7 @@ func sendAround(f *steadyFeed, change func()) []string {
 }
 
 func TestAnAddedLineDoesNotLookLikeAClockThatWasSetBack(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	const file = "channels: [{name: default, lines: [127.0.0.1:0, 127.0.0.2:0%s]}]"
@@ -442,6 +447,7 @@ func TestAnAddedLineDoesNotLookLikeAClockThatWasSetBack(t *testing.T) {
 }
 
 func TestNewHoursApplyToAChannelThatKeepsRunning(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	const file = "http: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0], heartbeat_interval: 10ms, %s}]"
@@ -497,6 +503,7 @@ func TestTheTimeBeforeALineOpensIsAnOutage(t *testing.T) {
 
 // Without its hours, a channel that records nothing would not fail any day.
 func TestHoursThatAFullDiskRefusesAreStoredWhenItHasRoom(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	disk, ok := tmpfs(t, 64<<20)
 	if !ok {
@@ -575,6 +582,7 @@ func TestANewLoginThatAReloadCannotReadIsUsedOnceItCan(t *testing.T) {
 }
 
 func TestAProgramThatHoldsThePortOfTheAnswersFailsNoStart(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p, answers := newPlant(t), netip.MustParseAddrPort(newGroup(t, 15))
 	fd := must(syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, 0))
@@ -637,6 +645,7 @@ func TestALineWithoutAnInterfaceFindsACardThatAppearsLater(t *testing.T) {
 }
 
 func TestAReloadDoesNotTakeTheLastWorkingLine(t *testing.T) {
+	envtest.LongOnly(t)
 	if !envtest.InNamespace(t) {
 		return
 	}

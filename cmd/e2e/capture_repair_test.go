@@ -91,6 +91,7 @@ func wantCompleteAfterEnd(t *testing.T, site *Recorder) {
 }
 
 func TestRepairWorksBesideACapture(t *testing.T) {
+	envtest.LongOnly(t)
 	for name, source := range map[string]func(peer *Recorder) string{
 		"stream":  func(peer *Recorder) string { return "tcp://" + peer.Ready["recovery"].(string) },
 		"archive": func(peer *Recorder) string { return filepath.Join(peer.Dir, "archive") },
@@ -120,6 +121,7 @@ func TestRepairWorksBesideACapture(t *testing.T) {
 }
 
 func TestACaptureStoresTheTimesOfItsPeer(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	site, peer := afterOutage(t, func(peer *Recorder) []string {
 		return []string{"--until-end", "--recovery", peer.Ready["recovery"].(string)}
@@ -132,6 +134,7 @@ func TestACaptureStoresTheTimesOfItsPeer(t *testing.T) {
 }
 
 func TestRepairBesideACaptureRefusesAnotherTake(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	site, _ := afterOutage(t, func(*Recorder) []string { return nil })
 	other := StartRecorder(t, t.TempDir(), "--until-end")
@@ -162,6 +165,7 @@ func TestRepairFetchesTheEndThatACaptureHasMissed(t *testing.T) {
 }
 
 func TestAStreamServesChannelsWithOneSessionName(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	site, peer := t.TempDir(), t.TempDir()
 	for i, channel := range []string{"a", "b"} {
@@ -178,6 +182,7 @@ func TestAStreamServesChannelsWithOneSessionName(t *testing.T) {
 
 // The site has received only the middle of the hours. The times of its peer enclose them.
 func TestTheTimesOfAStreamEncloseAPeriod(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	peer := StartRecorder(t, t.TempDir(), "--recovery-listen", "127.0.0.1:0")
 	site := StartRecorder(t, t.TempDir())
@@ -201,6 +206,7 @@ func TestTheTimesOfAStreamEncloseAPeriod(t *testing.T) {
 }
 
 func TestSigningMakesACaptureSeal(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	site := StartRecorder(t, t.TempDir())
 	site.Store(1, 201)

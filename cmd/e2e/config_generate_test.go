@@ -140,6 +140,7 @@ func TestAGeneratedFileRecordsTheRealLinesAAndB(t *testing.T) {
 }
 
 func TestAGeneratedFileNamesWhatItFindsAndWhatItCannotKnow(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.add(distinctFeed("moldudp64", 1), "239.255.2.1:2000", "239.255.1.1:2000", "10.0.0.7:40000")

@@ -201,6 +201,7 @@ func TestBookHandlersPassWithTheCorpus(t *testing.T) {
 }
 
 func TestMissingSnapshotServicesAreExplained(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	for line, want := range map[string]string{
 		"-- true {snapshot_group}":              "the feed moldudp64 has no such service",

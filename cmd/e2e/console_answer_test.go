@@ -81,6 +81,7 @@ func sampleFiles(t *testing.T) string {
 }
 
 func TestConsoleGivesFilesTheVerdictOfVerify(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := sampleFiles(t)
 	for files, code := range map[string]int{"whole.pcap": 0, "part.pcap": 0, "unread.pcap": 0, "cut.pcap": 1, "whole.pcap hole.pcap": 1} {

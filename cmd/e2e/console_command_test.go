@@ -77,6 +77,7 @@ func TestConsoleNamesACutFileAndLeavesNothingBehind(t *testing.T) {
 }
 
 func TestConsoleOpensNoPortOfANodesFile(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	const ports = "http: 192.0.2.1:1\nallow: [10.0.0.0/8]\nretransmit_listen: 192.0.2.1:2\nrecovery_listen: 192.0.2.1:3\n"
 	dir := t.TempDir()

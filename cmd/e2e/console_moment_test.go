@@ -194,6 +194,7 @@ func checkDownload(b *browser, dir string) {
 
 // A node that was set up for a version without /pcap must not begin to serve it.
 func TestAnUpgradeOpensNoMessages(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "day.bin"), BinaryFile(1, 10))

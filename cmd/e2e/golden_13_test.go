@@ -62,6 +62,7 @@ func wantGoldenDateHold(t *testing.T, dir string) {
 }
 
 func TestGoldenBackup13RestoresItsArchive(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	want := golden13.Unpack(t, dir)["archive"]
@@ -83,6 +84,7 @@ func TestGoldenRestoreHasEndedAPrune(t *testing.T) {
 }
 
 func TestGoldenRestoredNodeKnowsItsOwnClock(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	want := golden13.Unpack(t, dir)["restored"]

@@ -42,6 +42,7 @@ var additions11 = []addition{
 }
 
 func TestGoldenArchive11KeepsItsAdditions(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	want := golden11.Unpack(t, dir)["archive"]
@@ -91,6 +92,7 @@ func wantGolden12(t *testing.T, dir string, want map[string][]Golden) {
 }
 
 func TestGoldenArchive12KeepsItsAdditions(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	want := golden12.Unpack(t, dir)
@@ -100,6 +102,7 @@ func TestGoldenArchive12KeepsItsAdditions(t *testing.T) {
 }
 
 func TestGoldenBackup12RestoresItsArchive(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	want := golden12.Unpack(t, dir)

@@ -80,7 +80,7 @@ func hashOfDatagrams(t *testing.T, dir, recording string) string {
 func TestGoldenScriptUsesEveryCommand(t *testing.T) {
 	t.Parallel()
 	needNoArchive := []string{"bench", "completion", "config", "demo", "help", "publish", "version"}
-	script := string(contentOf(t, "testdata/script/golden.txtar"))
+	script := string(contentOf(t, "testdata/long/golden.txtar"))
 	for line := range strings.Lines(Run(t, t.TempDir(), 0, "__complete", "")) {
 		name, _, isCommand := strings.Cut(line, "\t")
 		if isCommand && !slices.Contains(needNoArchive, name) && !strings.Contains(script, "moldtape "+name) {

@@ -63,6 +63,7 @@ func TestCatPrintsBeforeTheFileIsReadAndThenTheRest(t *testing.T) {
 }
 
 func TestConsoleShowsItsProgressAndThenTheFile(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	mustSucceed(t, writeMix(filepath.Join(dir, "day.pcap"), []string{"moldudp64=239.1.1.1:26400"}))
@@ -99,6 +100,7 @@ func TestConsoleShowsItsProgressAndThenTheFile(t *testing.T) {
 }
 
 func TestASmallTemporaryFolderIsNamedBeforeAndAfterTheRead(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	small, ok := tmpfs(t, 1<<20)
 	if !ok {

@@ -134,6 +134,7 @@ func TestMomentOfASequenceNumberEndsWithThatMessage(t *testing.T) {
 }
 
 func TestMomentShowsAHoleAndItsCommandsWork(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, _ []flowtest.Event, day []flowtest.Datagram) {
 		const cut = 1000
 		lost := day[cut+20].First - day[cut].First
@@ -199,6 +200,7 @@ func TestMomentsOfTheCorpus(t *testing.T) {
 }
 
 func TestMomentShowsJustTheLateSeconds(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	out := Run(t, importLateLine(t), 0, "show", "latest", "--at", "04:30:01", "--around", "5s", "--tz", "America/New_York")
 	var late []string
@@ -239,6 +241,7 @@ func TestMomentWaitsForASlowLine(t *testing.T) {
 }
 
 func TestMomentInAHoleAtTheEnd(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	day := flowtest.Encode(flowtest.Venues["ITCH"](), generatedFlow()[:600])
 	last := day[len(day)-1]

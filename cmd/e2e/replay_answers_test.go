@@ -106,6 +106,7 @@ func (d *driven) want(session string, first moldcast.Seq, count uint16, next mol
 
 // Only published messages are served, also after seeks and in each loop.
 func TestReplayAnswersForWhatWasPublished(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const first, step = 484311999, 100 * time.Millisecond

@@ -188,6 +188,7 @@ func sendTo(t *testing.T, group string) func(...string) {
 }
 
 func TestReplayRefusesARecordedGroupWithTraffic(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	lineA, lineB, answers := newGroup(t, 11), newGroup(t, 12), newGroup(t, 13)
@@ -259,6 +260,7 @@ channels:
 }
 
 func TestReplayTakesNoAddressFromTheFileOfACapture(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	feed, production := cmeFeed(20), NewRawLine(t)
@@ -284,6 +286,7 @@ channels:
 }
 
 func TestFileOfAReplayNamesTheLinesOfEachChannel(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	es, nq := cmeFeed(20), cmeFeed(10)
@@ -300,6 +303,7 @@ func TestFileOfAReplayNamesTheLinesOfEachChannel(t *testing.T) {
 
 // All feeds go to one socket, which shows their order.
 func TestLoopsOfACaptureFileAreReplayedInStep(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.add(cmeFeed(100), "224.0.31.1:14310")

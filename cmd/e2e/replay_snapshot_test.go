@@ -97,6 +97,7 @@ func (d snapshotDay) join(ready map[string]any) uint64 {
 }
 
 func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
 		line, start := newGroup(t, 11), d.datagrams[len(d.datagrams)/2].First
 		live := joinGroup(t, line)
@@ -127,6 +128,7 @@ func TestAHandlerJoinsAReplayAtRandomMoments(t *testing.T) {
 }
 
 func TestRetransmitServesTheSnapshotOfTheNewestMessage(t *testing.T) {
+	envtest.LongOnly(t)
 	feeds := map[string]string{"ITCH": "moldudp64", "PITCH": "cboe-pitch", "Pillar": "nyse-pillar"}
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
 		ready := d.serve("retransmit --channel day --feed "+feeds[d.protocol], "--listen")
@@ -137,6 +139,7 @@ func TestRetransmitServesTheSnapshotOfTheNewestMessage(t *testing.T) {
 }
 
 func TestASpinServerHasTheNetworksAndLoginsOfTheRequestServer(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.store("pitch", "cboe-pitch", orderFlow("PITCH"), newGroup(t, 11))
@@ -165,6 +168,7 @@ func TestASpinServerHasTheNetworksAndLoginsOfTheRequestServer(t *testing.T) {
 }
 
 func TestBothCommandsSendCMEsLoopsWithoutOrders(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := newPlant(t)
 	p.store("es", "cme-mdp3", cmeFeed(50), newGroup(t, 11))

@@ -241,6 +241,7 @@ func TestNoErrorRepeatsTheLoginOfAURL(t *testing.T) {
 
 // A rejected reload would leave the removed client its access.
 func TestRemovingTheLastClientLocksItOutAtAReload(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	e := entrances(t)[1]
 	for _, command := range []string{"capture", "retransmit"} {

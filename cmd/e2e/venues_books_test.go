@@ -170,6 +170,7 @@ func forEachVenue(t *testing.T, test func(*testing.T, []flowtest.Event, []flowte
 }
 
 func TestOneFlowGivesTheSameBooksAndTradesAtEachVenue(t *testing.T) {
+	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
 		dir, market := importDatagrams(t, day), flowtest.MarketOf(events)
 		wantTrades(t, dir, market.Trades)
@@ -231,6 +232,7 @@ func pillarFlow() (day []flowtest.Datagram, flagAt, typeAt int) {
 }
 
 func TestMessageOneOfAFailoverStartsNoDay(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	day, flagAt, _ := pillarFlow()
 	day[0].Payload[flagAt] = 10
@@ -242,6 +244,7 @@ func TestMessageOneOfAFailoverStartsNoDay(t *testing.T) {
 
 // NYSE's feed of best prices begins a day with the same messages as the Integrated Feed.
 func TestAnotherFeedOfNYSEHasNoBooks(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	day, _, typeAt := pillarFlow()
 	const quote = 140
@@ -375,6 +378,7 @@ func someEvents(from time.Time, kind flowtest.Kind, numbers ...uint64) (events [
 }
 
 func TestBarsLeaveOutWhatALaterTakeBreaks(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	open := time.Date(2026, 3, 10, 15, 0, 0, 0, time.UTC)
 	for _, name := range []string{"Pillar", "PITCH"} {
@@ -394,6 +398,7 @@ func TestBarsLeaveOutWhatALaterTakeBreaks(t *testing.T) {
 }
 
 func TestALaggingLineMisdatesNoTradeAfterALostTimeMessage(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	events := someEvents(time.Date(2026, 3, 10, 15, 0, 0, 0, time.UTC), flowtest.Hidden, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10)
 	const lost = 4 // It begins a second.
@@ -414,6 +419,7 @@ func TestALaggingLineMisdatesNoTradeAfterALostTimeMessage(t *testing.T) {
 }
 
 func TestANYSEBookIsDegradedUntilTheLastOrderOfItsRefresh(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	var events []flowtest.Event
 	for i, kind := range []flowtest.Kind{flowtest.Add, flowtest.Clear, flowtest.Resume, flowtest.Refresh, flowtest.Refresh, flowtest.Add} {

@@ -95,6 +95,7 @@ func TestTheTablesOfCMEHaveEachTradeAndOnlyQuotesThatExisted(t *testing.T) {
 }
 
 func TestACancelledTradeOfCMEIsInNoBar(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := t.TempDir(), mdptest.NewVenue(envtest.Rand(8, 4), cmeOpen)
 	var trades []mdptest.Trade
@@ -114,6 +115,7 @@ func TestACancelledTradeOfCMEIsInNoBar(t *testing.T) {
 }
 
 func TestBookMomentAndLiveShowTheSameCMEBook(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := cmeArchive(t)
 	want := []book.Level{}
@@ -148,6 +150,7 @@ func TestBookMomentAndLiveShowTheSameCMEBook(t *testing.T) {
 }
 
 func TestCMEBooksSayWhatTheyLack(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := t.TempDir(), mdptest.NewVenue(envtest.Rand(8, 4), cmeOpen)
 	venue.Run(90)
@@ -179,6 +182,7 @@ func firstRound(next func() []byte) (round [][]byte) {
 }
 
 func TestAHandlerJoinsCMEByTheLoops(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := cmeArchive(t)
 	want := mdptest.NewHandler(slices.Concat(mdptest.DefinitionLoop(cmeOpen), venue.Packets)...)
@@ -216,6 +220,7 @@ func TestCMEsDefinitionsAreFoundInALargeArchive(t *testing.T) {
 }
 
 func TestTheBooksOfADayDoNotMentionItsLoops(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, _ := cmeArchive(t)
 	if _, notes, exit := outputs(t, dir, "book", "2026-03-10"); exit != 0 || strings.Contains(notes, "left out") {
@@ -227,6 +232,7 @@ func TestTheBooksOfADayDoNotMentionItsLoops(t *testing.T) {
 }
 
 func TestAfterALateJoinEachKnownLevelHasTheNumberOfTheVenue(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, venue := t.TempDir(), mdptest.NewVenue(envtest.Rand(8, 4), cmeOpen)
 	venue.Run(1000)

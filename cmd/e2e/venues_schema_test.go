@@ -91,6 +91,7 @@ func runShell(t *testing.T, dir, script string) string {
 }
 
 func TestSchemaIsStoredByImportAndOnlyUsedByReaders(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	writeHarvest(t, dir)

@@ -80,6 +80,7 @@ func mix(ts *testscript.TestScript, _ bool, args []string) {
 
 // Each feed in the files is either judged or named as unread, whatever else they hold. No command knows the feed acme.
 func TestVerdictIsAboutTheWholeFiles(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	withEnd := []string{"moldudp64", "opra", "miax-mach", "cta"}
 	feeds := append([]string{"acme", "b3-umdf", "euronext-optiq", "coinbase", "ice-impact", "eurex-eobi", "cme-mdp3"}, withEnd...)
@@ -129,6 +130,7 @@ func TestVerdictIsAboutTheWholeFiles(t *testing.T) {
 }
 
 func TestConsoleNamesAnUnreadFeed(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	mustSucceed(t, writeMix(filepath.Join(dir, "two.pcap"), []string{"moldudp64=239.1.1.1:26400", "opra=239.1.1.2:26400"}))

@@ -83,7 +83,7 @@ func firstAwaited(t *testing.T, v *store.View, at moldcast.Stamp) moldcast.Seq {
 }
 
 func TestLookByArrivalHasThePrefixThatHadArrived(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	d := newDay(t, 3000)
 	for i := 50; i < len(d.messages); i += 97 { // These would degrade a look by the venue's clock.
 		fields.PutITCHTime(d.messages[i], timeOfDay(1))

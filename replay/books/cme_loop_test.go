@@ -55,7 +55,7 @@ func applyBelow(r *books.Reader, next moldcast.Seq) {
 
 // After a gap in RptSeq, each handler reads the loop until that has the last RptSeq of the instrument.
 func TestAHandlerThatJoinsAtAnyMomentHasEachBookThatIsOK(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	compared := 0
 	for seed := range uint64(envtest.Size(60, 6)) {
 		_, held := lossyWeek(seed, seed%2 == 0)

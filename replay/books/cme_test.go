@@ -106,7 +106,7 @@ func cmeLook(t *testing.T, rec *books.Recording, symbol string, at time.Time) bo
 
 // The looks begin at checkpoints, of which most lie within an event.
 func TestCMEBooksEqualTheVenuesAfterEachEvent(t *testing.T) {
-	envtest.NotWithRace(t)
+	envtest.LongOnly(t)
 	venue := cmeWeek(1)
 	v := storeCME(t, venue)
 	rec := openCME(t, v, 0)

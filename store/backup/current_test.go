@@ -73,6 +73,7 @@ func TestALargeArchiveReportsAnOldSegmentThatBothHaveLost(t *testing.T) {
 }
 
 func TestALargeArchiveReportsALostSnapshotEachNight(t *testing.T) {
+	envtest.LongOnly(t)
 	plant, d := Plant{Channels: 7, Days: 30, Segments: 1}, NewDisk()
 	plant.Record(d.Writer)
 	a := d.Writer()

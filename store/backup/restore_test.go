@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -233,6 +234,7 @@ func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
 
 // The backup has the first half of a journal with two recordings. The disk dies after each write of the next upload.
 func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
+	envtest.LongOnly(t)
 	server := startBucket(t)
 	for writes, isDone := int64(0), false; !isDone; writes++ {
 		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", writes)

@@ -141,10 +141,11 @@ func TestASignedDayIsCorrectedAfterAMishap(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(mishaps)) {
 		for _, channel := range []string{"itch", "cboe.1"} {
 			for _, hasBadNight := range []bool{false, true} {
-				if !selects() {
-					continue
-				}
+				isQuick := selects()
 				t.Run(fmt.Sprint(name, "/", channel, "/bad night ", hasBadNight), func(t *testing.T) {
+					if !isQuick {
+						envtest.LongOnly(t)
+					}
 					t.Parallel()
 					s := siteOn(first.on(first.Crash(100)), first.days)
 					s.passDay() // The copy has other file times, so this night fills the caches again.

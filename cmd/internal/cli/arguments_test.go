@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // thingsThatAreNoRecording fills the current folder, and returns what the error must say about each argument.
@@ -37,6 +39,7 @@ func thingsThatAreNoRecording(t *testing.T) map[string]string {
 }
 
 func TestEachCommandSaysWhatAWrongArgumentIs(t *testing.T) {
+	envtest.LongOnly(t)
 	things := thingsThatAreNoRecording(t)
 	rest := map[string]string{
 		"replay": "--group 239.255.0.1:9 --interface lo", "conformance": "--archive ARCHIVE --log-level error -- true", "export": "-o out.pcap",

@@ -27,6 +27,7 @@ func signedFlippable(t *testing.T) string {
 }
 
 func TestNoDamageSpoilsABackup(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	good := signedFlippable(t)
 	files := []string{

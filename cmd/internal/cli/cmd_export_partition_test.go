@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 )
@@ -40,6 +41,7 @@ func wantTable(t *testing.T, dir string, want map[string]string) {
 }
 
 func TestARepeatedPartitionKeepsOneTable(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	pcap, config := plantFiles(t, 1)
 	archive, dir := archiveDir(t), filepath.Join(t.TempDir(), "trades")

@@ -13,6 +13,7 @@ import (
 
 // Two histories share the beginning of a day, and each has a random later part of it.
 func TestARestoreHasEachMessageOfTwoHistoriesOnce(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	_, restarted := restartedDay()
 	days := [][]dgram{minutely("S", 0, 1, 180), restarted, slices.Concat(minutely("S", 0, 1, 60), minutely("T", 60*minute, 1, 120))}
@@ -50,6 +51,7 @@ func linesOfDay(t *testing.T, archive string) []string {
 }
 
 func TestARestoreAddsTheDaysOfAPlantFromAnotherHistory(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	pcap, config := plantFiles(t, 1)
 	newest, restored := importWithHours(t, minutely("S", 0, 1, 9)...), archiveDir(t)

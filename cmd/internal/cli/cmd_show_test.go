@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/inspect"
 )
@@ -107,6 +108,7 @@ func TestMomentSkipsTheRecordingsWithoutTheSymbolOrTheTime(t *testing.T) {
 }
 
 func TestANameWithSeveralRecordingsGivesOneTable(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	pcap, config := plantFiles(t, 1)
 	archive := archiveDir(t)

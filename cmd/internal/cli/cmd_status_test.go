@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -137,6 +138,7 @@ func TestStatusOfANodeCannotControlTheTerminal(t *testing.T) {
 }
 
 func TestStatusWatchContinuesAfterAnError(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()

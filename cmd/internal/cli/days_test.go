@@ -172,6 +172,7 @@ func importDay(t *testing.T, archive string, day, lost int, flags ...string) {
 }
 
 func TestNewHoursNeverChangeAnEarlierReport(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	rnd := envtest.Rand(80, 1)
 	for range envtest.Size(8, 2) {

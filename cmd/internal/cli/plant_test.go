@@ -149,6 +149,7 @@ func inUTC(line string) []string {
 }
 
 func TestADateIsOneTradingDayOfThePlant(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	archive := importPlant(t)
 	pcap, config := plantFiles(t, 1)

@@ -39,12 +39,10 @@ func TestMain(m *testing.M) {
 		"NO_PROXY=*", "HOME=", "XDG_CACHE_HOME=", // The cache of a bucket is then in memory.
 		"GOMAXPROCS=set", "GOGC=set", // Otherwise each capture would change them.
 		"NOTIFY_SOCKET=",
-		"AWS_CA_BUNDLE=", // Otherwise each reader of the bucket would parse all certificates of this host.
 	} {
 		name, value, _ := strings.Cut(setting, "=")
 		must(os.Setenv(name, value))
 	}
-	debug.SetGCPercent(400)
 	code := m.Run()
 	os.RemoveAll(dir)
 	os.Exit(code)

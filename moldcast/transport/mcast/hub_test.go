@@ -29,6 +29,7 @@ type changingLine struct {
 // Lines are added, replaced and removed at random, and some changes are undone. Two lines share each socket, and
 // the groups fill more than one ring. At the end, the next process continues with the sockets that remain.
 func TestEachDatagramArrivesOnceWhileLinesChange(t *testing.T) {
+	envtest.LongOnly(t)
 	onBothBackends(t, func(t *testing.T, backend Backend) {
 		h, k, rng := &Hub{Backend: backend}, newFDStore(t), envtest.Rand(1, 2)
 		var all []*changingLine

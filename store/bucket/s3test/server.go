@@ -3,7 +3,8 @@
 //
 // With MOLDTAPE_LONG, the server is versitygw. MOLDTAPE_VERSITYGW names the program.
 // Without that, the go command builds the version in .ci/s3.mod, which takes a minute the
-// first time. The short tests use gofakes3 in memory, which checks no signatures.
+// first time. The other tests use gofakes3 in memory, which checks no signatures. Each test
+// runs once in .ci/run, so one that needs a real server must call envtest.LongOnly.
 package s3test
 
 import (

@@ -82,6 +82,16 @@ func TestLineFormats(t *testing.T) {
 	Equal(t, "second link", entries[1].Prev, fmt.Sprintf("%x", sha256.Sum256(bytes.TrimSpace(lines[0]))))
 }
 
+// Older archives have these two members in their very long lines.
+func TestAPaddedLineIsRead(t *testing.T) {
+	const padded = `{"prev":"","padding":["",""],"time":"2027-01-02T12:00:00Z","event":"hold","reason":"r","padding_end":["",""]}`
+	var c history.Chain
+	entries := history.Parse[history.AuditEntry](append(history.WithChecksum([]byte(padded)), '\n'), &c)
+	Equal(t, "breaks", len(c.Breaks), 0)
+	Equal(t, "entries", len(entries), 1)
+	Equal(t, "reason", entries[0].Reason, "r")
+}
+
 func TestEveryFlippedBitBreaksTheChainOrCostsNothing(t *testing.T) {
 	_, lines := logOf("a", "b")
 	log := slices.Concat(lines...)
