@@ -220,6 +220,10 @@ func parseExpectation(text string) (expectation, error) {
 	case dayErr != nil:
 		return nil, wrong
 	}
+	verdict := store.Verdict(words[1])
+	if known := []store.Verdict{store.Complete, store.Intact, store.Unverified, store.Incomplete, "none"}; !slices.Contains(known, verdict) {
+		return nil, fmt.Errorf("%q is no verdict; want one of %v", verdict, known)
+	}
 	wanted := map[string]string{}
 	for _, word := range words[2:] {
 		name, value, _ := strings.Cut(word, "=")
@@ -228,7 +232,26 @@ func parseExpectation(text string) (expectation, error) {
 		}
 		wanted[name] = cmp.Or(value, "true")
 	}
-	return func(s *site) error { return s.expectDay(day-1, store.Verdict(words[1]), wanted) }, nil
+	return func(s *site) error { return s.expectDay(day-1, verdict, wanted) }, nil
+}
+
+// checkExpectations refuses an expectation about a day or a spare site that the script never uses. It is a typing mistake, and
+// might pass without a test.
+func (s script) checkExpectations() error {
+	isUsed := map[string]bool{"a": true, "b": true}
+	for _, e := range slices.Concat(s.events, s.sequel) {
+		if e.kind != "expect" {
+			isUsed[e.site] = true
+			continue
+		}
+		if !isUsed[e.site] {
+			return fmt.Errorf("%q names a spare site that has done nothing before", e.inSequel())
+		}
+		if day, err := strconv.Atoi(strings.Fields(e.arg)[0]); err == nil && (day < 1 || day > s.days()) {
+			return fmt.Errorf("%q needs a day from 1 to %d", e.inSequel(), s.days())
+		}
+	}
+	return nil
 }
 
 // expect leaves the expectation to the goroutine of the play, because reading an archive needs the mutex.
@@ -329,6 +352,20 @@ func TestWrongExpectationIsAFinding(t *testing.T) {
 		must(err)
 		if f := playInBubble(t, s, io.Discard).finding(asExpected); f == nil || !strings.Contains(f.text, text) {
 			t.Errorf("%q gives the finding %v, want %q", line, f, text)
+		}
+	}
+}
+
+func TestMistypedLineIsRefused(t *testing.T) {
+	for line, want := range map[string]string{
+		"expcet a 1 complete":     `line 2: "expcet" is no time`,
+		"expect a 1 compelte":     `"compelte" is no verdict`,
+		"expect a 4 complete":     "needs a day from 1 to 1",
+		"expect c 1 incomplete":   "has done nothing before",
+		"open wast: stored twice": "is no finding",
+	} {
+		if _, err := parseScript("plant days=1 feed=moldudp64\n" + line); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q gives the error %v, want %q", line, err, want)
 		}
 	}
 }

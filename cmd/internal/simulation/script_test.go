@@ -127,6 +127,10 @@ func (e event) inSequel() string {
 }
 
 func parseEvent(words []string) (e event, err error) {
+	at, err := parseMoment(words[0])
+	if err != nil {
+		return e, fmt.Errorf("%w, or one of the words plant, open, expect and then", err)
+	}
 	until := moment(0)
 	if n := len(words); n > 2 && words[n-2] == "until" {
 		until, err = parseEnd(words[n-1])
@@ -139,12 +143,12 @@ func parseEvent(words []string) (e event, err error) {
 	if err != nil {
 		return e, err
 	}
+	e.at = at
 	e.until = until
-	e.at, err = parseMoment(words[0])
-	if err == nil && e.until != 0 && e.until < e.at {
+	if e.until != 0 && e.until < e.at {
 		return e, fmt.Errorf("%v ends before it begins", words)
 	}
-	return e, err
+	return e, nil
 }
 
 func parseEnd(text string) (moment, error) {
@@ -200,14 +204,14 @@ func (s script) String() string {
 
 func parseScript(text string) (script, error) {
 	s := script{features: features{}}
-	for line := range strings.Lines(text) {
+	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		if err := s.addLine(strings.Fields(line)); err != nil {
-			return s, err
+			return s, fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
 	s.sort()
-	return s, cmp.Or(s.features.check(), s.checkEvents(), s.checkSequel())
+	return s, cmp.Or(s.features.check(), s.checkEvents(), s.checkSequel(), s.checkExpectations())
 }
 
 func (s *script) addLine(words []string) error {
@@ -219,7 +223,12 @@ func (s *script) addLine(words []string) error {
 			s.features[name] = value
 		}
 	case words[0] == "open":
-		s.open = append(s.open, strings.Join(words[1:], " "))
+		name := strings.Join(words[1:], " ")
+		kind, _, _ := strings.Cut(name, ": ")
+		if kinds := []severity{unsafe, needlessFailure, waste}; !slices.Contains(kinds, severity(kind)) {
+			return fmt.Errorf("%q is no finding; want KIND: RULE, with one of the kinds %q", name, kinds)
+		}
+		s.open = append(s.open, name)
 	case words[0] == "expect" && len(words) > 1:
 		return s.addLine(slices.Concat([]string{"then", words[1], "expect"}, words[2:]))
 	case words[0] == "then":
