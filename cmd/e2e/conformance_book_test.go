@@ -111,11 +111,13 @@ var bookHandlers = []string{
 func TestHandlersThatRecoverBySnapshotPass(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
+	wantPassesOfAll(t, map[string]int{
+		"--timeout 3s " + bookHandlers[1]: 16,
+		"--timeout 3s " + bookHandlers[2]: 16,
+	})
 	wantPasses(t, map[string]int{
-		bookHandlers[0]:                                     18,
-		"--timeout 3s " + bookHandlers[1]:                   16,
-		"--timeout 3s " + bookHandlers[2]:                   16,
-		"--only gap,late-join " + bookHandlers[0] + " lazy": 2,
+		bookHandlers[0]: 18,
+		"--only gap,late-join " + bookHandlers[0] + " lazy":                                    2,
 		"--only gap,late-join --book --feed nyse-pillar -- HANDLER nyse-pillar book replay":    2,
 		"--only gap --timeout 2s --against-clean -- HANDLER moldudp64 book {group} {snapshot}": 2,
 	})

@@ -239,6 +239,20 @@ func wantPasses(t *testing.T, cases map[string]int) {
 	})
 }
 
+// wantPassesOfAll is wantPasses for command lines that run all scenarios. Only a search runs them all, because other tests
+// do that with a generated MoldUDP64 feed.
+func wantPassesOfAll(t *testing.T, cases map[string]int) {
+	if envtest.Exploring() {
+		wantPasses(t, cases)
+		return
+	}
+	some := map[string]int{}
+	for line := range cases {
+		some["--only clean,gap,late-join,reorder "+line] = 4 + strings.Count(line, "--impair") // That flag adds a scenario.
+	}
+	wantPasses(t, some)
+}
+
 func TestRightHandlersPass(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
@@ -262,7 +276,7 @@ func TestRightHandlersPassWithTheCorpus(t *testing.T) {
 	t.Parallel()
 	corpus := envtest.Corpus(t)
 	feeds := corpus + "/../feeds/"
-	wantPasses(t, map[string]int{
+	wantPassesOfAll(t, map[string]int{
 		corpus + "/nasdaq-totalview-2016/nasdaq.pcap -- " + listen:                          20,
 		feeds + "real/nasdaq-many-groups.pcap.zst/000006814X --seed 7 -- HANDLER moldudp64": 21,
 		feeds + "real/cboe-edgx-ab.pcap.zst -- HANDLER cboe-pitch":                          18,

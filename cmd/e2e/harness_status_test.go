@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // Number returns a number of a JSON object.
@@ -26,14 +28,12 @@ func Number(t *testing.T, m map[string]any, key string) int {
 // WaitStatus polls /status until ok returns true for the only channel.
 func WaitStatus(t *testing.T, addr string, ok func(map[string]any) bool) {
 	t.Helper()
-	deadline := time.Now().Add(Hang)
 	var last map[string]any
-	for time.Now().Before(deadline) {
+	for began := time.Now(); time.Since(began) < Hang; envtest.Pause(began) {
 		last = Status(t, addr)
 		if ok(last["channels"].([]any)[0].(map[string]any)) {
 			return
 		}
-		<-time.After(5 * time.Millisecond)
 	}
 	t.Fatalf("timeout; the last status is %v", last)
 }

@@ -89,8 +89,7 @@ func waitFor(ts *testscript.TestScript, neg bool, args []string) {
 	re, err := regexp.Compile("(?m)" + args[1])
 	ts.Check(err)
 	path := ts.MkAbs(args[0])
-	deadline := time.Now().Add(Hang)
-	for {
+	for began := time.Now(); ; envtest.Pause(began) {
 		b, err := os.ReadFile(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			ts.Check(err)
@@ -101,10 +100,9 @@ func waitFor(ts *testscript.TestScript, neg bool, args []string) {
 			}
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > Hang {
 			ts.Fatalf("waitfor: no match for %q in %s:\n%s", args[1], args[0], b)
 		}
-		<-time.After(5 * time.Millisecond)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 func TestHeartbeatsOfEachFeedRevealALossAtTheEnd(t *testing.T) {
 	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
-		for _, packets := range []int{0, 1, 5} {
+		for _, packets := range []int{0, 1, 5}[:envtest.Size(3, 2)] {
 			c, v := captureTwoLines(t, t.TempDir(), feed, "--gap-timeout", "1ms"), newVenue(feed, 1)
 			c.both(slices.Concat(v.startOfDay(), v.burst(20), v.quiet(), v.burst(20))...)
 			lost := uint64(numbersIn(v.burst(packets)))

@@ -84,7 +84,7 @@ func TestOutputDoesNotDependOnTheCores(t *testing.T) {
 		"show DAY --bursts",
 	} {
 		want := outputWith(t, dir, command, 1)
-		for _, workers := range []int{2, 8} {
+		for _, workers := range []int{8, 2}[:envtest.Size(2, 1)] {
 			if got := outputWith(t, dir, command, workers); got != want {
 				t.Errorf("%s with %d cores:\n%s\nwith one:\n%s", command, workers, got, want)
 			}

@@ -188,7 +188,7 @@ func importReal(t *testing.T, file string, flags ...string) string {
 
 func TestCatDecodesRealFiles(t *testing.T) {
 	envtest.LongOnly(t)
-	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz"} {
+	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz", "../feeds/iex-2026/tops.pcap.zst"}[:envtest.Size(3, 2)] {
 		t.Log(file, wantDecoded(t, importReal(t, file), iexOffsets))
 	}
 	t.Log(wantDecoded(t, importReal(t, "nasdaq-totalview-2016/nasdaq.pcap"), itchOffsets))

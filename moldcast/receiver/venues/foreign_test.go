@@ -72,7 +72,7 @@ func TestAnAddressAloneIsNoEvidence(t *testing.T) {
 		},
 	}
 	for name, record := range ways {
-		for _, delay := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 80 * time.Millisecond} {
+		for _, delay := range []time.Duration{time.Millisecond, 80 * time.Millisecond, 20 * time.Millisecond}[:envtest.Size(3, 2)] {
 			t.Run(fmt.Sprint(name, delay), func(t *testing.T) {
 				each(t, groupFeeds, func(w *world) {
 					record(w, delay)

@@ -151,9 +151,14 @@ func Corpus(t testing.TB) string {
 // hang fails the test, and a busy machine does not.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !ok(); Pause(began) {
+		if time.Since(began) > 5*time.Minute {
 			t.Fatalf("timeout while waiting until %s", what)
 		}
 	}
+}
+
+// Pause sleeps between two polls of a wait. It grows with that wait, because polls take CPU time from what they wait for.
+func Pause(began time.Time) {
+	time.Sleep(min(5*time.Millisecond+time.Since(began)/20, 50*time.Millisecond))
 }
