@@ -95,21 +95,21 @@ const levelsHandler = " --against-clean --start-time 1s --timeout 3s -- HANDLER 
 
 const generatedLevels = "--feed cme-mdp3" + levelsHandler
 
+// The handlers must keep up with the loop, so this test does not run beside others.
 func TestACMEHandlerStartsAndRecoversWithTheRealLoop(t *testing.T) {
 	envtest.LongOnly(t)
-	t.Parallel()
 	wantVerdicts(t, map[string]string{
 		"--only late-join,second-gap " + generatedLevels + "{snapshot_group}": "^pass clean.*pass late-join.*pass second-gap",
 		"--only gap --seed 5 " + generatedLevels + "{snapshot_group} gap":     "^pass clean.*fail gap: the output differs",
-		"--only gap " + generatedLevels + "{snapshot_group} idle":             `^fail clean: the output does not depend on the feed.*"560 books.*skip gap`,
 	})
 }
 
-// Each case takes about ten seconds of CPU time.
+// Each case takes about ten seconds of CPU time. On a busy host, an idle handler may load from another round in each run.
 func TestUnusualCMEHandlersAreJudgedWithTheRealLoop(t *testing.T) {
 	envtest.ExploreOnly(t)
 	t.Parallel()
 	wantVerdicts(t, map[string]string{
+		"--only gap " + generatedLevels + "{snapshot_group} idle":           `^fail clean: the output does not depend on the feed.*"560 books.*skip gap`,
 		"--only gap " + generatedLevels + "{orders_group} by-order":         "^pass clean.*pass gap",
 		"--only gap " + generatedLevels + "{snapshot_group} position":       `^fail clean: .* without the messages 401.*"last packet 10000.*skip gap`,
 		"--only gap " + generatedLevels + "{snapshot_group} idle only-loop": "^pass clean.*pass gap",

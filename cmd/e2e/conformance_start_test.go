@@ -41,7 +41,7 @@ func TestEachFlawFailsWhetherTheHandlerLoadsAtOnceOrSlowly(t *testing.T) {
 	t.Parallel()
 	const flawed = `^fail \S+ (output|the output|the final book|the handler sent more)`
 	cases := map[string]string{}
-	selectsFastStart := envtest.Sampler(4) // Other tests have fast handlers too.
+	selectsFastStart := envtest.Sampler(7) // Other tests have fast handlers too.
 	for i, sc := range conformance.Scenarios() {
 		var lines []string
 		for _, kind := range handlerKinds {

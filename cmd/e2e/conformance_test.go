@@ -141,7 +141,11 @@ func TestFlawsDuringARepairFailOnlyTheirScenario(t *testing.T) {
 	t.Parallel()
 	cases := map[string]string{}
 	for _, flaw := range []string{"second-gap", "old-packets"} {
-		cases["--skip burst -- HANDLER moldudp64 "+flaw] = flaw
+		scenarios := "--only gap,long-gap,lost-answer,slow-answer,second-gap,old-packets"
+		if envtest.Exploring() {
+			scenarios = "--skip burst"
+		}
+		cases[scenarios+" -- HANDLER moldudp64 "+flaw] = flaw
 		for _, feed := range []string{"cboe-pitch", "nyse-pillar", "cme-mdp3", "iex-tp"} {
 			cases[fmt.Sprintf("--only gap,%s --feed %s -- HANDLER %[2]s %[1]s", flaw, feed)] = flaw
 		}
