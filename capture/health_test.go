@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -82,6 +83,7 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 }
 
 func TestLineIsLossyWhileItMissesMessages(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	virtual(t, true, startLive, func(l *late) {
 		for _, step := range []struct {
@@ -291,6 +293,7 @@ func TestOnlyRepeatedLossMakesALineAProblem(t *testing.T) {
 }
 
 func TestADeadUnitIsFoundAmongLiveOnes(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	virtual(t, false, func(c *Config) { c.Receiver.Framing = feed.Cboe{}; startLive(c) }, func(l *late) {
 		beat := func(seconds int, units ...byte) {

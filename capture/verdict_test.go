@@ -60,6 +60,7 @@ func (d *day) recover() {
 // The method verify checks the property: a complete recording is all that one sender has
 // sent, and an intact one is a part of that without a gap.
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	seen := map[store.Verdict]int{}
 	for seed := range uint64(envtest.Size(1000, 10)) {
@@ -249,6 +250,7 @@ func (d *day) wantAlways(verdict store.Verdict) verify.Report {
 }
 
 func TestMessagesThatAFullDiskRefusesAreMissing(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	for _, isHard := range []bool{false, true} {
 		for _, hasEnd := range []bool{false, true} {

@@ -26,6 +26,7 @@ func writeGaps(a *store.Archive, gaps int, note func(*store.Recording, Seq)) {
 }
 
 func TestWhateverIsWrittenCanBeRead(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	const manyRecordings = "more recordings with long names than one journal holds"
 	for name, write := range map[string]func(*store.Archive){

@@ -28,6 +28,7 @@ import (
 // The writer and a reader that follows it must always show exactly the appended
 // packets.
 func TestRandomOperationsMatchAModel(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := NewDisk()

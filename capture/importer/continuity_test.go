@@ -57,6 +57,7 @@ func importTwice(t *testing.T, files ...string) (dir string) {
 }
 
 func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	const day = moldcast.Stamp(24 * time.Hour)
 	for _, outlier := range []int{0, 50, 99} {

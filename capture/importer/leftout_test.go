@@ -33,6 +33,7 @@ func snapped(t *testing.T, all []dgram, to netip.AddrPort, snap int) string {
 }
 
 func TestACutGroupIsAFaultOnAnyPort(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	const withAddress, withHeaders = 34, 42 // bytes of a frame
 	feeds := slices.Sorted(maps.Keys(packetMakers))

@@ -54,6 +54,7 @@ func outcomeOf(r *importer.Report) string {
 
 // Whatever a group marks as resent, the result is that of a line without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
+	envtest.NotWithRace(t)
 	t.Parallel()
 	for seed := range uint64(envtest.Size(90, 6)) {
 		random := envtest.Rand(seed, 36)

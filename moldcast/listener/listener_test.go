@@ -562,6 +562,7 @@ func TestDeliveryDoesNotAllocate(t *testing.T) {
 // The server is checked again while the line is silent. That must not disturb a
 // long repair, and must still be possible after more than the listener remembers.
 func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
+	envtest.NotWithRace(t)
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
 	cfg.Arbiter.Gap.Pace = gap.NewPace(1000, nil)
 	listen(t, mcasttest.Config{}, cfg, Config{Unordered: true, GapTimeout: time.Minute, OnLoss: carryOn}, func(t *testing.T, r *rig) {

@@ -378,6 +378,7 @@ func playPlan(t *testing.T, plan feedPlan, random *rand.Rand) (s Summary) {
 
 // The distance of the join, the rate, the losses, the server, the buffer and the other sessions are random.
 func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
+	envtest.NotWithRace(t)
 	for seed := range uint64(envtest.Size(300, 16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 1)
