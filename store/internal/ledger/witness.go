@@ -33,7 +33,7 @@ type Witness struct {
 	Source string `json:"source,omitempty"` // the source of the repair that has copied it
 
 	// Site is the ID of the archive whose capture has measured the times, or ThisSite. It is
-	// empty if that is unknown, as for an imported file, or a witness that version 1.2 has stored.
+	// empty if that is unknown, as for an imported file. Older archives lack it too.
 	Site string `json:"site,omitempty"`
 
 	Packets []Observation `json:"packets,omitempty"`
