@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -74,7 +73,7 @@ var ErrImpairment = errors.New("wrong impairment")
 // NetworkConfig configures a Network.
 type NetworkConfig struct {
 	Socket    mcast.SendConfig // for all sockets; Log must be set, and Addr is ignored
-	TX        string           // "udp", or "packet" for Ethernet frames; any other value uses frames where they work
+	Frames    bool             // send Ethernet frames instead of using UDP sockets; see mcast.Frames
 	Impair    []Impairment
 	ImpairLog string // the file that lists impaired packets; may be empty
 }
@@ -83,9 +82,7 @@ type NetworkConfig struct {
 type Network struct {
 	cfg     NetworkConfig
 	sockets map[netip.AddrPort]mcast.InOrder
-	frames  *mcast.Frames
-	tx      string          // how the sockets send: "udp", "packet" or "both"
-	logged  map[string]bool // the messages that logOnce has logged
+	frames  *mcast.Frames // nil unless NetworkConfig.Frames is set
 	log     *impairLog
 }
 
@@ -93,7 +90,7 @@ type Network struct {
 // whose datagrams have no sequence numbers, is not impaired if there are numbered streams too, because a receiver cannot
 // request its losses.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
-	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}, logged: map[string]bool{}}
+	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}}
 	if err := checkLines(streams, c.Impair); err != nil {
 		return nil, err
 	}
@@ -103,7 +100,9 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 			return nil, err
 		}
 	}
-	n.frames = mcast.OpenFrames(c.Socket)
+	if c.Frames {
+		n.frames = mcast.OpenFrames(c.Socket)
+	}
 	hasNumbered := slices.ContainsFunc(streams, func(s Stream) bool { return !s.isUnnumbered() })
 	for i := range streams {
 		impairments := c.Impair
@@ -188,64 +187,27 @@ func (n *Network) socket(addr netip.AddrPort) (mcast.InOrder, error) {
 	if s, ok := n.sockets[addr]; ok {
 		return s, nil
 	}
-	s, tx, err := n.dial(addr)
+	dial := mcast.DialInOrder
+	if n.frames != nil {
+		dial = n.frames.Dial
+	}
+	c := n.cfg.Socket
+	c.Addr = addr
+	s, err := dial(c)
 	if err != nil {
 		return nil, err
 	}
-	if n.tx != "" && n.tx != tx {
-		tx = "both"
-	}
 	n.sockets[addr] = s
-	n.tx = tx
 	return s, nil
 }
-
-// dial prefers Ethernet frames, which need less CPU time but bypass receivers on this host.
-func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err error) {
-	c := n.cfg.Socket
-	c.Addr = addr
-	joined := addr.Addr().IsMulticast() && c.Interface != "" && mcast.JoinedHere(c.Interface, addr.Addr())
-	switch {
-	case n.cfg.TX == "udp": // The UDP socket is opened below.
-	case n.cfg.TX == "packet":
-		if joined {
-			n.logOnce(c.Log.Warn, "receivers on this host do not get Ethernet frames", "group", addr, "interface", c.Interface)
-		}
-		s, err = n.frames.Dial(c)
-		return s, "packet", err
-	case joined:
-		c.Log.Debug("the replay uses UDP because a receiver on this host has joined the group", "group", addr)
-	default:
-		s, err = n.frames.Dial(c)
-		if !errors.Is(err, mcast.ErrNoFrames) {
-			return s, "packet", err
-		}
-		log := c.Log.Debug
-		if errors.Is(err, os.ErrPermission) { // The user can change this cause.
-			log = c.Log.Info
-		}
-		n.logOnce(log, "the replay uses UDP", "group", addr, "reason", err)
-	}
-	s, err = mcast.DialInOrder(c)
-	return s, "udp", err
-}
-
-// logOnce logs a message only for the first group that it concerns.
-func (n *Network) logOnce(log func(string, ...any), message string, args ...any) {
-	if !n.logged[message] {
-		n.logged[message] = true
-		log(message, args...)
-	}
-}
-
-// TX returns how the sockets send: "udp", "packet" (Ethernet frames) or "both".
-func (n *Network) TX() string { return n.tx }
 
 // Close closes the sockets. It returns an error if the impairment log is incomplete.
 func (n *Network) Close() error {
 	for _, s := range n.sockets {
 		s.Close()
 	}
-	n.frames.Close()
+	if n.frames != nil {
+		n.frames.Close()
+	}
 	return n.log.close()
 }

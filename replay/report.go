@@ -34,7 +34,7 @@ type Report struct {
 	RequestsTooLate uint64 `json:"requests_too_late"` // whose first message had left the request window; set by the caller
 	Heartbeats      uint64 `json:"heartbeats"`        // recorded or generated
 	SendErrors      uint64 `json:"send_errors"`       // failed calls of Send
-	TX              string `json:"tx"`                // udp, packet or both; see Network.TX
+	TX              string `json:"tx"`                // udp, or packet for Ethernet frames
 	Starved         uint64 `json:"starved"`           // how often the sender had to wait for the disk
 
 	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops

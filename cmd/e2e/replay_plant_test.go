@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -115,7 +116,7 @@ func TestOneReplayServesNasdaqCboeAndCMEToOneCapture(t *testing.T) {
 `, answers)
 	Run(t, p.dir, 0, "config", "check", "replay.yaml")
 	replay := Start(t, p.dir, strings.Fields(`replay yesterday --tz UTC --to-recorded-groups --interface lo --config replay.yaml
-		--impair loss=0.2 --speed 10 --linger 1h --strict --set paused=true --set tx=udp --http 127.0.0.1:0`)...)
+		--impair loss=0.2 --speed 10 --linger 1h --strict --set paused=true --http 127.0.0.1:0`)...)
 	ready := replay.Event("ready")
 	server := map[string]any{}
 	for _, c := range ready["channels"].([]any) {
@@ -318,4 +319,26 @@ func TestLoopsOfACaptureFileAreReplayedInStep(t *testing.T) {
 	}
 	wantDatagrams(t, "whole", replayTo(t, p.dir, NewRawLine(t), "cme.pcap"), want)
 	wantDatagrams(t, "part", replayTo(t, p.dir, NewRawLine(t), "cme.pcap", "--tz", "UTC", "--from-time", "10:00:00.5"), want[150:])
+}
+
+// In its namespace the replay could send raw frames, which no receiver on the same host would get.
+func TestALocalReceiverThatJoinsLateGetsAReplayOfRoot(t *testing.T) {
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	addCard(t, "feed", 1)
+	dir, group := t.TempDir(), netip.MustParseAddrPort("239.255.0.1:7000")
+	Run(t, dir, 0, ImportArgs(t, dir, 1, 10)...)
+	replay := Start(t, dir, strings.Fields("replay latest --interface feed --set paused=true --http 127.0.0.1:0 --group "+group.String())...)
+	control := replay.Event("ready")["http"].(string)
+	receiver := must(net.ListenMulticastUDP("udp4", must(net.InterfaceByName("feed")), net.UDPAddrFromAddrPort(group)))
+	defer receiver.Close()
+	must(http.Post("http://"+control+"/resume", "", nil)).Body.Close()
+	mustSucceed(t, receiver.SetReadDeadline(time.Now().Add(Hang)))
+	for packet := make([]byte, moldcast.MaxDatagram); !bytes.Contains(packet, BigMessage(nil, 9)); {
+		if _, err := receiver.Read(packet); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -101,7 +101,7 @@ func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
 		line, start := newGroup(t, 11), d.datagrams[len(d.datagrams)/2].First
 		live := joinGroup(t, line)
-		ready := d.serve(fmt.Sprintf("replay latest --group %s --from-seq %d --linger 1h --set tx=udp", line, start), "--retransmit-listen")
+		ready := d.serve(fmt.Sprintf("replay latest --group %s --from-seq %d --linger 1h", line, start), "--retransmit-listen")
 		for len(live()) <= 20 { // a heartbeat
 		}
 		if next := d.join(ready); next <= start {
@@ -113,7 +113,7 @@ func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
 func TestAHandlerJoinsAReplayAtRandomMoments(t *testing.T) {
 	envtest.LongOnly(t)
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
-		ready := d.serve("replay latest --set paused=true --http 127.0.0.1:0 --set tx=udp --group "+newGroup(t, 11), "--retransmit-listen")
+		ready := d.serve("replay latest --set paused=true --http 127.0.0.1:0 --group "+newGroup(t, 11), "--retransmit-listen")
 		control := &driven{t: t, http: ready["http"].(string)}
 		random := envtest.Rand(63, 1)
 		moments := d.datagrams[10:] // NYSE sends no refresh before its first symbol.

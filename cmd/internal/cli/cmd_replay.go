@@ -61,7 +61,7 @@ Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-li
 The file of --config may give each channel its own groups and servers.
 Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
-moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
+moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen 127.0.0.1:26401`,
 		groups: []string{
 			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,
@@ -93,7 +93,7 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
 			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
-			TX:     c.cfg.TX, Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
+			Frames: c.cfg.TX == "packet", Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
 		})
 		switch {
 		case errors.Is(err, replay.ErrImpairment):
@@ -314,7 +314,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	report, runErr := player.Run(ctx)
 	stop()
 	serveErr := tasks.Wait()
-	report.TX = network.TX()
+	report.TX = c.cfg.TX
 	report.RequestsServed = services.Servers.Stats().Answered
 	report.RequestsTooLate = player.TooLate()
 	if report.Unconverted > 0 {

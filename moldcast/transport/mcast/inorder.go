@@ -54,7 +54,7 @@ func DialInOrder(c SendConfig) (InOrder, error) {
 
 // Frames sends Ethernet frames that it builds itself. They bypass routing, the firewall
 // and the queueing discipline, which saves a third of the CPU time. Receivers on this host
-// do not get them; see JoinedHere.
+// do not get them.
 //
 // All groups share one packet socket, because the kernel needs about 15 ms to close one.
 // So only one goroutine may send to any of them at a time.

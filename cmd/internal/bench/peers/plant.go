@@ -262,7 +262,7 @@ func replayPlant() []float64 {
 	replay := func(speed string) *process {
 		began := time.Now()
 		p := start(bothCores, moldtape(plantArchive, "replay", began.UTC().Format(time.DateOnly), "--tz", "UTC",
-			"--to-recorded-groups", "--interface", receiveInterface, "--linger", "0s", "--speed", speed))
+			"--to-recorded-groups", "--interface", receiveInterface, "--linger", "0s", "--speed", speed, "--set", "tx=packet"))
 		p.wait()
 		startAndStop += time.Since(began).Seconds() - p.number(`"elapsed_seconds`+number)
 		return p

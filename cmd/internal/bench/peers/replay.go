@@ -21,11 +21,11 @@ import (
 // table. The limit of a row applies to our value divided by that of the other tool, or to our value if it names no tool.
 // s.scaled multiplies an amount by the length of a run in seconds.
 
-// replay measures goal 6. Both tools send the same packets over the veth pair, and may use both cores.
+// replay measures goal 6. Both tools send the same packets as raw frames over the veth pair, and may use both cores.
 func (s *benchmark) replay() {
 	pinSelf(bothCores)
 	const tool = "`tcpreplay`"
-	own := moldtape(archiveDir, "replay", "BENCH", "--group", group.String(), "--interface", sendInterface, "--linger", "0s")
+	own := moldtape(archiveDir, "replay", "BENCH", "--group", group.String(), "--interface", sendInterface, "--linger", "0s", "--set", "tx=packet")
 	feed := prepareReplay(s.scaled(40_000))
 	m := s.medians(
 		func() []float64 { return observe(own, feed) },
