@@ -19,10 +19,9 @@ type Access struct {
 	admitted map[net.Conn]*recovery.Login // The value is nil until the connection has logged in.
 }
 
-// NewAccess admits the clients in the networks allow, or in admit.DefaultAllow if that is nil. If users is nil, it accepts
-// every login.
+// NewAccess admits the clients that admit.Networks selects. If users is nil, it accepts every login.
 func NewAccess(allow []netip.Prefix, users *Users) *Access {
-	return &Access{users: users, allow: allow, admitted: map[net.Conn]*recovery.Login{}}
+	return &Access{users: users, allow: admit.Networks(allow, users != nil), admitted: map[net.Conn]*recovery.Login{}}
 }
 
 // Allows reports whether an address is in an allowed network.
@@ -68,14 +67,14 @@ func (a *Access) LogIn(conn net.Conn, login recovery.Login) error {
 func (a *Access) Review(allow []netip.Prefix) (err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.allow = allow
+	a.allow = admit.Networks(allow, a.users != nil)
 	var list []user
 	if a.users != nil {
 		list, err = a.users.read()
 	}
 	for conn, login := range a.admitted {
 		hasLostLogin := login != nil && (err != nil || match(list, *login) != nil)
-		if hasLostLogin || !admit.Allowed(allow, hostOf(conn)) {
+		if hasLostLogin || !admit.Allowed(a.allow, hostOf(conn)) {
 			conn.Close()
 		}
 	}

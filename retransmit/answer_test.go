@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -235,7 +236,7 @@ func TestAnswerIsTheLongestPrefixThatFits(t *testing.T) {
 // answer sends one request to a new server.
 func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast.Range, why Reason) {
 	conn := newTestConn()
-	s := New(Config{Conn: conn, Sessions: memSessions{s1: v}, MTU: payload + 28})
+	s := New(Config{Conn: conn, Sessions: memSessions{s1: v}, MTU: payload + 28, Admit: admit.Config{Allow: testNetwork}})
 	server := running{s, conn, serving(s.Run)}
 	defer server.stop()
 	server.send(mcast.Datagram{Src: client1, Data: moldcast.AppendHeader(nil, s1, r.First, uint16(r.Len()))})

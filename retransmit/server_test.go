@@ -82,6 +82,9 @@ type testClock struct {
 
 func (c *testClock) Now() moldcast.Instant { return moldcast.Instant(c.now.Load()) }
 
+// testNetwork has the clients of the tests that use no real socket.
+var testNetwork = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+
 var client1 = netip.MustParseAddrPort("10.0.0.1:5000")
 
 func mustAddr(s string) netip.AddrPort { return netip.MustParseAddrPort(s) }
@@ -226,6 +229,7 @@ func run(t testing.TB, cfg Config) running {
 		conn = newTestConn()
 	}
 	cfg.Conn = conn
+	cfg.Admit.Allow = testNetwork
 	s := New(cfg)
 	stop := serving(s.Run)
 	t.Cleanup(func() { _ = stop() })

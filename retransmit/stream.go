@@ -60,7 +60,7 @@ type Recordings interface {
 type StreamConfig struct {
 	Listener   net.Listener // Run closes it
 	Recordings Recordings
-	Allow      []netip.Prefix // default admit.DefaultAllow
+	Allow      []netip.Prefix // default loopback, or with Users every address
 	Users      *Users         // nil accepts every login
 	TLS        *tls.Config
 	Readers    int           // limit of connections, default 1024; each may hold a chunk outside the cache
@@ -148,8 +148,9 @@ func (s *StreamServer) Run(ctx context.Context) error {
 }
 
 // serve runs one connection to its end. ctx is done when the server stops, and the stream then has stopTime to finish.
-func (s *StreamServer) serve(ctx context.Context, conn net.Conn, _ int) {
-	r := s.add(conn, ctx.Done())
+func (s *StreamServer) serve(ctx context.Context, c Accepted) {
+	r := s.add(c.Conn, ctx.Done())
+	defer context.AfterFunc(c.Displaced, func() { r.end(endFull) })()
 	defer context.AfterFunc(ctx, func() {
 		_ = mcast.Sleep(r.ctx, stopTime) // If the stream ends earlier, it keeps its own reason.
 		r.end(endStopped)

@@ -170,7 +170,7 @@ func world2(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *testing.T, 
 func serveInMemory(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *testing.T, s *StreamServer, p *pipes)) {
 	t.Helper()
 	p := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
-	cfg.Listener, cfg.Recordings = p, v
+	cfg.Listener, cfg.Recordings, cfg.Allow = p, v, testNetwork
 	s := NewStream(cfg)
 	stop := serving(s.Run)
 	t.Cleanup(func() { _ = stop() }) // where fn ends the test

@@ -46,6 +46,7 @@ const (
 	Quota         Kind = "quota"              // The day's quota at a venue's server is spent.
 	Reload        Kind = "reload"             // The last reload of the configuration has failed.
 	NotServing    Kind = "not_serving"        // A server of this node could not be opened, or cannot build its snapshots.
+	LoopbackOnly  Kind = "loopback_only"      // A server listens for other hosts, but refuses them, because it has neither allow nor passwords.
 	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
 	InterfaceDown Kind = "interface_down"     // The interface of a line is down or does not exist. That counts outside the trading hours too.
 	Peer          Kind = "peer"               // A peer refuses the login, or two attempts to connect to it have failed.
@@ -104,6 +105,7 @@ var Classes = []Class{
 	{InterfaceDown, Warning, time.Second, "CAUSE is down or missing", "check the cable, the card and `ip link`; its lines are joined as soon as it is up"},
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
 	{NotServing, Warning, 0, "a server does not work", "remove the cause; the node tries again every 2 s"},
+	{LoopbackOnly, Warning, 0, "a server refuses all other hosts", "list the networks of its clients in the key allow, or listen on 127.0.0.1; then reload"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
 	{Peer, Warning, 0, "CAUSE is unusable", "it repairs nothing until you remove the cause; it is tried again every 10 s, but a changed recovery_login needs a reload"},
 	{Acks, Warning, 0, "acknowledgements are not sent", "check the route to the publisher, and the firewall of this host"},

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -77,11 +78,11 @@ func TestTheAdviceOfTheConsoleWorksBehindAProxyAndInAContainer(t *testing.T) {
 		follow(command, "tape.example.com", `(--set \S+)`)
 
 		exposed := slices.Concat(command, []string{"--http", "0.0.0.0:0"})
-		refusal := refusalOf(t, s.dir, exposed...)
-		if strings.Contains(refusal, "Open http") {
-			t.Errorf("%q has printed an address: %s", exposed, refusal)
-		}
-		follow(slices.Concat(exposed, adviceIn(t, refusal, `networks with (\S+),`), []string{"192.0.2.0/24"}), "127.0.0.1", `with (--allow \S+),`)
+		unprotected, _ := s.start(strings.Join(exposed, " "))
+		unprotected.Signal(syscall.SIGTERM)
+		unprotected.Exit(0)
+		refusal := unprotected.Stderr.String()
+		follow(slices.Concat(exposed, adviceIn(t, refusal, `networks with (\S+) or`), []string{"192.0.2.0/24"}), "127.0.0.1", `with (--allow \S+),`)
 
 		_, addr := s.start(strings.Join(exposed, " ") + " --set " + adviceIn(t, refusal, `passwords with (\w+)`)[0] + "=web.yaml")
 		for login, want := range map[string]int{"": http.StatusUnauthorized, "ops:" + password + "@": http.StatusOK} {

@@ -128,7 +128,7 @@ func (e entrance) configure(allow string) (file string, commands map[string]stri
 	commands = map[string]string{"capture file": "capture --config node.yaml", "retransmit file": "retransmit --config node.yaml"}
 	servers := map[string]string{"retransmit": "retransmit --channel day --feed " + e.feed}
 	if e.key != "recovery_listen" {
-		servers["replay"] = "replay day --group 127.0.0.1:9 --linger 1h --set tx=udp --speed max"
+		servers["replay"] = "replay day --group 127.0.0.1:9 --linger 1h --speed max"
 	}
 	if e.key == "http" {
 		servers["replay"] += " --set paused=true"
@@ -193,13 +193,19 @@ func TestNoEntranceServesWithoutThePasswordOrToARefusedNetwork(t *testing.T) {
 	all.Wait()
 }
 
-func (e entrance) tryEachWay(t *testing.T) {
+// newPlant returns a folder whose archive has a recording for the entrance.
+func (e entrance) newPlant(t *testing.T) *plant {
 	p := newPlant(t)
 	packets := distinctFeed(e.feed, 0)
 	if protocol := map[string]string{"moldudp64": "ITCH", "cboe-pitch": "PITCH"}[e.feed]; protocol != "" {
 		packets = orderFlow(protocol)
 	}
 	p.store("day", e.feed, packets, "239.255.0.1:9")
+	return p
+}
+
+func (e entrance) tryEachWay(t *testing.T) {
+	p := e.newPlant(t)
 	const local = "[127.0.0.1]"
 	withoutLastUser := e.secrets[:strings.LastIndex(e.secrets, "\n")+1]
 	for _, c := range []struct{ name, allow, secrets string }{
@@ -268,4 +274,134 @@ func TestRemovingTheLastClientLocksItOutAtAReload(t *testing.T) {
 			t.Errorf("a warning is missing: %s", log)
 		}
 	}
+}
+
+// otherHost is a private address that is not loopback. The tests add it to their own network namespace.
+const otherHost = "10.9.0.2"
+
+// exposed writes node.yaml, in which the entrance listens on all addresses with the protection "allow", "passwords" or
+// "nothing". It returns each command that can open the entrance from that file.
+func (e entrance) exposed(p *plant, protection string) (commands []string) {
+	addr, top := "0.0.0.0:0"+e.options, "serve: true\n"
+	switch {
+	case protection == "allow":
+		top += "allow: [127.0.0.1, " + otherHost + "]\n"
+	case protection == "passwords" && e.guard == "login":
+		addr += ",login=secrets"
+	case protection == "passwords":
+		top += e.guard + ": secrets\n"
+	}
+	own := fmt.Sprintf("%s: %q", e.key, addr)
+	switch e.key {
+	case "snapshot_listen":
+		own = fmt.Sprintf("%s: [%q]", e.key, addr)
+	case "http":
+		top, own = top+own+"\n", ""
+	}
+	p.file("node.yaml", "%schannels: [{name: day, feed: %s, lines: [127.0.0.1:0], %s}]\n", top, e.feed, own)
+	p.file("secrets", "%s", e.secrets)
+	commands = []string{"capture", "retransmit"}
+	flag := " --set " + e.key + "=" + addr
+	if e.key != "recovery_listen" {
+		commands = append(commands, "replay day --group 127.0.0.1:9 --linger 1h --speed max"+flag)
+	}
+	switch e.name {
+	case "MoldUDP64":
+		commands = append(commands, "publish --group 127.0.0.1:9 --session FLOW --generate 9 --linger 1h"+flag)
+	case "HTTP":
+		commands = append(commands, "console --json --http "+addr)
+	}
+	return commands
+}
+
+func TestWithoutAllowOrPasswordsOnlyLoopbackIsServed(t *testing.T) {
+	envtest.LongOnly(t)
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	envtest.IP(t, "address add "+otherHost+"/32 dev lo")
+	var all sync.WaitGroup
+	for _, e := range entrances(t) {
+		all.Go(func() { t.Run(e.name, e.tryEachProtection) })
+	}
+	all.Wait()
+}
+
+func (e entrance) tryEachProtection(t *testing.T) {
+	p := e.newPlant(t)
+	for protection, checkCode := range map[string]int{"nothing": 2, "allow": 0, "passwords": 0} {
+		if protection == "passwords" && e.guard == "" {
+			continue
+		}
+		commands := e.exposed(p, protection)
+		Start(t, p.dir, "config", "check", "node.yaml").Exit(checkCode)
+		for _, command := range commands {
+			t.Run(protection+"/"+strings.Fields(command)[0], func(t *testing.T) { e.tryFromOtherHost(t, p.dir, command, protection) })
+		}
+	}
+}
+
+func (e entrance) tryFromOtherHost(t *testing.T, dir, command, protection string) {
+	p := Start(t, dir, strings.Fields(command+" --config node.yaml --interface lo")...)
+	ready := <-p.Lines
+	port := regexp.MustCompile(`"` + strings.TrimSuffix(e.key, "_listen") + `":\[?"0.0.0.0(:\d+)"`).FindStringSubmatch(ready)
+	if port == nil {
+		t.Fatalf("there is no such port: %s %s", ready, &p.Stderr)
+	}
+	addr, isProtected := "127.0.0.1"+port[1], protection != "nothing"
+	envtest.Eventually(t, "loopback is served", func() bool { return e.admits(addr, "127.0.0.1", "secret", time.Second) })
+	if isProtected {
+		envtest.Eventually(t, "the other host is served", func() bool { return e.admits(addr, otherHost, "secret", time.Second) })
+	}
+	if protection != "allow" && e.admits(addr, otherHost, "guess", 200*time.Millisecond) {
+		t.Error("the other host is served without a right password")
+	}
+	p.Signal(syscall.SIGKILL)
+	p.Exit(-1)
+	if log := p.Stderr.String(); strings.Contains(log, "name their networks with --allow") == isProtected {
+		t.Errorf("want a warning that names allow only if nothing protects the port: %s", log)
+	}
+}
+
+func TestANodeThatRefusesOtherHostsRecordsAndReportsIt(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const file = "recovery_listen: 0.0.0.0:0\nhttp: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0]}]\n%s"
+	p.file("node.yaml", file, "")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	ready := node.Event("ready")
+	recorder := &Recorder{Process: node, HTTP: ready["http"].(string), Line: DialLines(t, ready)[0]}
+	recorder.Store(1, 10)
+	wantProblem := func(want bool) {
+		envtest.Eventually(t, "the status changes", func() bool {
+			text := fmt.Sprint(Status(t, recorder.HTTP)["health"])
+			return (strings.Contains(text, "loopback_only") && strings.Contains(text, "key allow")) == want
+		})
+	}
+	wantProblem(true)
+	for _, allow := range []string{"allow: [127.0.0.1, 10.0.0.0/8]", ""} {
+		p.file("node.yaml", file, allow)
+		node.Signal(syscall.SIGHUP)
+		node.Event("ready")
+		wantProblem(allow == "")
+	}
+}
+
+func TestIdleConnectionsOfOneHostLockNoPeerOutOfTheStream(t *testing.T) {
+	t.Parallel()
+	stream := entrances(t)[0]
+	command := "retransmit --recovery-listen 127.0.0.1:0 --http 127.0.0.1:0 --set recovery_readers=4"
+	ready := Start(t, stream.newPlant(t).dir, strings.Fields(command)...).Event("ready")
+	addr := ready["recovery"].(string)
+	for range 6 {
+		idle := must((&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP("127.0.0.2")}}).Dial("tcp", addr))
+		t.Cleanup(func() { idle.Close() })
+	}
+	if !stream.admits(addr, "127.0.0.1", "", Hang) {
+		t.Error("the peer is not served")
+	}
+	envtest.Eventually(t, "two refused connections and a displaced one are counted", func() bool {
+		return strings.Contains(fmt.Sprint(Status(t, ready["http"].(string))), "full:3")
+	})
 }

@@ -89,7 +89,6 @@ func TestEveryCommandProtectsItsPort(t *testing.T) {
 		"capture --line 127.0.0.1:0 --archive other", "retransmit",
 		"replay latest --interface lo --group 239.255.71.1:9 --linger 1h --retransmit-listen 127.0.0.1:0",
 	} {
-		s.run(command+" --http 0.0.0.0:0", 2, "--allow")
 		_, addr := s.start(command + " --http 0.0.0.0:0 --set http_config=web.yaml")
 		s.run("status "+addr+" --http-ca tape.pem --http-login login", 0, "")
 		s.run("status https://ops:"+password+"@"+addr+" --http-ca tape.pem", 0, "")

@@ -35,7 +35,7 @@ type Config struct {
 	// RequestListen is the HOST:PORT on which requests are answered. Port 0 selects a free port;
 	// see Publisher.RequestAddr. A client on another host gets up to 2,000 answers a second.
 	RequestListen string
-	Allow         []netip.Prefix // the clients that are answered; the default is loopback and private networks
+	Allow         []netip.Prefix // the clients that are answered; the default is only loopback
 	Ring          int            // the newest messages that can be requested, in at most 128 MiB; default 65,536
 
 	Rate           float64 // messages per second, MinRate to MaxRate; 0 is no limit
@@ -56,8 +56,8 @@ type Config struct {
 	// Receivers then take the shorter session for complete.
 	AlwaysEnd bool
 
-	// Log receives warnings, such as of packets that could not be sent. If it is nil, they are dropped, except that of requests
-	// that came too late. That one goes to slog.Default, because a receiver loses messages although Run succeeds.
+	// Log receives warnings, such as of packets that could not be sent. If it is nil, they are dropped, except those of requests
+	// that came too late or from outside Allow. These go to slog.Default, because a receiver loses messages although Run succeeds.
 	Log *slog.Logger
 
 	Advanced Advanced
@@ -105,14 +105,14 @@ func newPublisher(c Config) (*Publisher, error) {
 		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
 	}
 	c.Ring = cmp.Or(c.Ring, moldcast.DefaultRing)
-	lateLog := c.Log
+	lossLog := c.Log
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
-		lateLog = slog.Default()
+		lossLog = slog.Default()
 	}
-	reporter := late.NewReporter(lateLog, cmp.Or(c.Advanced.LateHelp, defaultLateHelp))
+	reporter := late.NewReporter(lossLog, cmp.Or(c.Advanced.LateHelp, defaultLateHelp))
 	p := &Publisher{
-		cfg: c, session: session, clock: mcast.NewClock(), late: reporter,
+		cfg: c, session: session, clock: mcast.NewClock(), late: reporter, lossLog: lossLog,
 		timer: time.NewTimer(0), dropWarning: rate.Sometimes{Interval: warnEvery},
 	}
 	p.closed, p.close = context.WithCancel(context.Background())

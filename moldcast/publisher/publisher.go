@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -67,6 +68,7 @@ type Publisher struct {
 	session moldcast.Session
 	clock   mcast.Clock
 	late    *late.Reporter
+	lossLog *slog.Logger // for the warnings that must not be dropped; see Config.Log
 
 	out            mcast.Socket
 	requests, acks mcast.Socket   // may be nil

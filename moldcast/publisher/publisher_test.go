@@ -284,7 +284,7 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			p := must(newPublisher(Config{Session: "NET", Ring: 40, Advanced: Advanced{Quorum: quorum.Config{K: 2}, Gate: true, GateTimeout: 10 * time.Second}}))
+			p := must(newPublisher(Config{Session: "NET", Ring: 40, Advanced: Advanced{Quorum: quorum.Config{K: 2, Allow: testNetwork}, Gate: true, GateTimeout: 10 * time.Second}}))
 			p.out = newRecorder()
 			p.acks = acks
 			p.sockets = []mcast.Socket{acks}

@@ -34,7 +34,7 @@ func (p *Publisher) answerRequests() {
 			switch verdict, answer := admitter.Admit(now, d.Src), &out[answers]; {
 			case verdict == admit.NotAllowed:
 				warning.Do(func() {
-					p.cfg.Log.Warn("a request from outside the allowed networks is not answered", "from", d.Src,
+					p.lossLog.Warn("a request from outside the allowed networks is not answered", "from", d.Src,
 						"help", "to answer this client, add its network to the setting allow")
 				})
 			case verdict == admit.Admitted && p.answer(answer, r, d.Src.Addr()):

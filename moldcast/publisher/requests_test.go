@@ -43,9 +43,11 @@ func (s *script) WriteBatch(ds []mcast.Datagram) (int, error) {
 	return len(ds), nil
 }
 
+var testNetwork = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+
 // ended returns a Publisher whose ring holds the messages 101 to 900.
 func ended(t *testing.T, rates admit.Config) *Publisher {
-	p := must(newPublisher(Config{Session: "NET", Ring: 800, MTU: 148, Log: slog.New(slog.DiscardHandler), Advanced: Advanced{Rates: rates}}))
+	p := must(newPublisher(Config{Session: "NET", Allow: testNetwork, Ring: 800, MTU: 148, Log: slog.New(slog.DiscardHandler), Advanced: Advanced{Rates: rates}}))
 	p.out = newRecorder()
 	must(0, p.Run(t.Context(), &numbers{n: 900}))
 	return p
@@ -113,7 +115,7 @@ func TestOnlyRequestsForExpiredMessagesAreTooLate(t *testing.T) {
 	for range 40 {
 		messages := random.IntN(30_000)
 		p := must(newPublisher(Config{
-			Session: "NET", Ring: 1 + random.IntN(30_000), FullPackets: true, Log: slog.New(slog.DiscardHandler),
+			Session: "NET", Allow: testNetwork, Ring: 1 + random.IntN(30_000), FullPackets: true, Log: slog.New(slog.DiscardHandler),
 			Advanced: Advanced{RingBytes: 64 << (10 + random.IntN(3))}, // Either limit of the ring may apply first.
 		}))
 		p.out = newRecorder()

@@ -53,11 +53,16 @@ type conn struct {
 	writing   chan struct{}   // a mutex: it holds a token during a write
 }
 
-func (s *Server) serveConn(ctx context.Context, socket net.Conn, number int) {
+func (s *Server) serveConn(ctx context.Context, accepted retransmit.Accepted) {
+	socket := accepted.Conn
 	c := &conn{
-		ctx: ctx, server: s, socket: socket, host: retransmit.AddrOf(socket.RemoteAddr()).Addr(), number: number,
+		ctx: ctx, server: s, socket: socket, host: retransmit.AddrOf(socket.RemoteAddr()).Addr(), number: accepted.Number,
 		frames: make(chan []byte), writing: make(chan struct{}, 1),
 	}
+	defer context.AfterFunc(accepted.Displaced, func() {
+		s.refuseConn(socket, retransmit.Full)
+		socket.Close()
+	})()
 	c.run()
 }
 

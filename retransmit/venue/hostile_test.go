@@ -224,3 +224,13 @@ func TestQuotasBelongToALoginAndRenew(t *testing.T) {
 		p.dial(2).nyseRequest(nyseRange(1, 2), '4')
 	})
 }
+
+func TestAFullServerMakesRoomForAnotherHost(t *testing.T) {
+	virtual(t, venue.Config{Feed: nyse}, func(w world, p pipes) {
+		for range 1024 {
+			p.dial(1)
+		}
+		p.dial(2).nyseRequest(nyseRange(1, 2), '7')
+		w.wantRefused(retransmit.Full, 1)
+	})
+}

@@ -221,6 +221,8 @@ func run(t *testing.T, cfg venue.Config) world {
 	if cfg.Sockets.TCP == nil {
 		cfg.Sockets, err = venue.Listen(cfg.Feed, netip.MustParseAddrPort("127.0.0.1:0"))
 		must(t, err)
+	} else if cfg.Admit.Allow == nil {
+		cfg.Admit.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")} // the clients of pipes
 	}
 	cfg.Sockets.Groups = groups
 	if cfg.Log == nil {

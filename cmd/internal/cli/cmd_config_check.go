@@ -25,9 +25,16 @@ type checkResult struct {
 
 // configCheck is "moldtape config check". A fault in the file gives exit code 2. What this host lacks is only a warning,
 // because the file may be meant for another host, or the interface may appear later.
+//
+// A server that would refuse all other hosts is a fault too, although a node starts with it. The package restarts the
+// service only after this check has passed, so an upgrade does not lock out the clients of a running node.
 func configCheck(ctx context.Context, e *env, file string) error {
 	cfg, err := config.Check(file, e.overrides)
-	if faults, ok := errors.AsType[config.Faults](err); ok {
+	faults, _ := errors.AsType[config.Faults](err)
+	if err == nil {
+		faults = node.LoopbackOnly(cfg)
+	}
+	if len(faults) > 0 {
 		printEach(e.stderr, "%v", faults)
 		printErr := e.printResult(checkResult{Faults: faults}, func(io.Writer) {}) // Only --json adds to the lines above.
 		return cmp.Or[error](printErr, &exitError{code: exitUsage})

@@ -13,7 +13,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
-	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
@@ -46,7 +45,7 @@ func newPublishCommand(e *env) command {
 		long: `It ends with End of Session, also after a signal. With --gate, it does so only if the quorum
 of archives holds every message, and otherwise exits with 1.`,
 		example: `moldtape publish --group 239.255.0.1:26400 --interface lo --generate 100000 --rate 20000
-moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --retransmit-listen :26401`,
+moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --retransmit-listen :26401 --allow 10.20.0.0/16`,
 		groups: []string{
 			"What to publish: input generate seed",
 			"How to send: group session rate packet-messages linger",
@@ -82,9 +81,6 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 	const noLinger = -1 // The publisher would read 0 as its default.
 	keys := c.cfg
 	acks := quorum.Config{K: keys.Quorum, Allow: keys.AckAllow}
-	if acks.Allow == nil {
-		acks.Allow = admit.DefaultAllow()
-	}
 	if keys.Quorum > 0 {
 		acks.Key, err = keys.ReadAckKey()
 	}
@@ -122,6 +118,7 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 		return err
 	}
 	defer p.Close()
+	node.WarnOfLoopbackOnly(c.cfg, c.log)
 	if ready := (node.Ready{Retransmit: p.RequestAddr(), Ack: p.AckAddr()}); ready.Retransmit != "" || ready.Ack != "" {
 		node.RaiseProcs(2) // The requests and the acknowledgements each have a reader.
 		if err := c.printReady(ready); err != nil {

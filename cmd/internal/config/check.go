@@ -37,7 +37,7 @@ func (c checker) check() Faults {
 	case "capture":
 		c.warnOfCalendars()
 		c.warnOfLimits()
-		return slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
+		return slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners())
 	}
 	return faults
 }

@@ -165,7 +165,7 @@ type Web struct {
 // Requests are the keys of a request server.
 type Requests struct {
 	RetransmitListen Service        `name:"retransmit_listen" arg:"ADDR" help:"Answer retransmission requests on this address."`
-	Allow            []netip.Prefix `name:"allow" guards:"server" for:"capture retransmit publish replay console demo" help:"Serve only this network. The default is all private networks."`
+	Allow            []netip.Prefix `name:"allow" guards:"server" for:"capture retransmit publish replay console demo" help:"Serve only this network. Without it, a server that has no passwords serves only loopback."`
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" guards:"server" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" guards:"server" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
@@ -181,7 +181,7 @@ type Snapshots struct {
 // Streams are the keys of a server of recovery streams.
 type Streams struct {
 	RecoveryListen  Address `name:"recovery_listen" help:"Serve recovery streams (SoupBinTCP) on this TCP address."`
-	RecoveryReaders int     `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time."`
+	RecoveryReaders int     `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time. If all are in use, each host gets an equal share."`
 	RecoveryUsers   string  `name:"recovery_users" guards:"server" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
 	RecoveryTLSCert string  `name:"recovery_tls_cert" guards:"server" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
 	RecoveryTLSKey  string  `name:"recovery_tls_key" guards:"server" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
@@ -211,7 +211,7 @@ type Replay struct {
 // Publish are the keys of the publish command.
 type Publish struct {
 	AckListen   Address        `name:"ack_listen" needs:"quorum" help:"Receive the acknowledgements of archives on this UDP address."`
-	AckAllow    []netip.Prefix `name:"ack_allow" guards:"server" needs:"quorum" help:"Accept acknowledgements only from this network. The default is all private networks."`
+	AckAllow    []netip.Prefix `name:"ack_allow" guards:"server" needs:"quorum" help:"Accept acknowledgements only from this network. Without it or ack_key, only loopback is accepted."`
 	Quorum      int            `name:"quorum" range:"1..64" needs:"ack_listen" help:"Report which messages this many archives hold durably."`
 	Gate        bool           `name:"gate" needs:"quorum" help:"Send End of Session only when the quorum holds every message."`
 	GateTimeout time.Duration  `name:"gate_timeout" default:"10m" needs:"gate" help:"Exit with 1 if the quorum needs messages that left the ring, and no archive advances for this time; 0 is never."`

@@ -303,3 +303,32 @@ func TestNestedMergesDoNotGrowExponentially(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAServerForOtherHostsNeedsAllowOrItsOwnPasswords(t *testing.T) {
+	const line = `channels: [{name: a, lines: ["239.1.1.1:1"]}]`
+	for text, want := range map[string]string{
+		`{http: "localhost:1", recovery_listen: "[::1]:2", retransmit_listen: "127.0.0.9:3", ` + line + `}`:     "",
+		`{http: "tape1:1", recovery_listen: ":2", retransmit_listen: "10.0.0.1:3", ` + line + `}`:               "http retransmit_listen recovery_listen",
+		`{allow: [], http: "tape1:1", recovery_listen: ":2", retransmit_listen: "10.0.0.1:3", ` + line + `}`:    "",
+		`{recovery_users: f, recovery_listen: ":2", retransmit_listen: ":3", ` + line + `}`:                     "retransmit_listen",
+		`{recovery_users: f, channels: [{name: a, recovery_listen: ":2"}]}`:                                     "",
+		`{recovery_listen: ":2", channels: [{name: a, snapshot_listen: [":3"]}]}`:                               "recovery_listen channels[0].snapshot_listen",
+		`channels: [{name: a, retransmit_listen: ":2,answers=239.9.9.9:9,login=f", snapshot_listen: ["1@:3"]}]`: "",
+	} {
+		file := filepath.Join(t.TempDir(), "node.yaml")
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, err := Check(file, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var paths []string
+		for _, f := range c.LoopbackOnly(false) {
+			paths = append(paths, f.Path)
+		}
+		if got := strings.Join(paths, " "); got != want {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}

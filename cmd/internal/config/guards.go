@@ -98,7 +98,7 @@ func (c *loader) warnOfGuards(overrides []Override) {
 	for _, f := range c.Keys() {
 		admitsNobody := f.listsNetworks() && !f.value.IsNil() && f.value.Len() == 0
 		if admitsNobody {
-			c.Warnings = append(c.Warnings, c.faultf(f.Name, " is empty, so it admits nobody; list a network, or remove the key to admit all private networks"))
+			c.Warnings = append(c.Warnings, c.faultf(f.Name, " is empty, so it admits nobody; list a network, or remove the key"))
 		}
 	}
 	for _, o := range overrides {

@@ -12,8 +12,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// This file has the rules for the keys of a node's HTTP port: that the port is not open to other hosts without protection,
-// and how a client such as "moldtape status" logs in to it.
+// This file has the rules for the keys of a node's HTTP port, and how a client such as "moldtape status" logs in to it.
 
 // HostName is a DNS name without a port.
 type HostName string
@@ -24,26 +23,10 @@ func init() {
 	addKind("NAME", "a host name without a port, such as tape.example.com", func(s string) (HostName, bool) { return HostName(s), valid.MatchString(s) })
 }
 
-// ErrExposed means that --http is open to other hosts, and nothing says who may use it.
-var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
-
 // SetHTTP sets the key http for a command whose flag --http does not set that key itself. Faults then name the flag.
 func (c *Config) SetHTTP(addr Address) {
 	c.HTTP = addr
 	c.places["http"] = place{name: "--http"}
-}
-
-// checkExposure reports ErrExposed in the cases that need neither the file http_config nor the DNS. The node finds the
-// other cases when it opens the port.
-func (c checker) checkExposure() Faults {
-	host, _, isSet := splitAddress(string(c.HTTP))
-	ip, err := netip.ParseAddr(host)
-	isExposed := host == "" || err == nil && !ip.IsLoopback() // An empty host means all interfaces.
-	isProtected := c.Allow != nil || c.HTTPConfig != ""
-	if isSet && isExposed && !isProtected {
-		return Faults{c.faultf("http", ": %v", ErrExposed)}
-	}
-	return nil
 }
 
 // HTTPClient returns what a client needs to reach the URL of a node. It removes a

@@ -122,10 +122,16 @@ func Check(file string, overrides []Override) (*Config, error) {
 	if onlyDescribesFeeds {
 		c.fileCommand = "import"
 	}
-	if c.fileCommand == "replay" {
-		c.otherCommands = append(c.otherCommands, "retransmit") // A file for retransmit looks like one for a replay.
+	if c.fileCommand != "replay" {
+		return c.complete(c.fileCommand, overrides)
 	}
-	return c.complete(c.fileCommand, overrides)
+	// A file for retransmit looks like one for a replay. A replay drops the keys of recovery streams, but the checks of the
+	// host and LoopbackOnly need them.
+	c.otherCommands = append(c.otherCommands, "retransmit")
+	streams := c.Streams
+	checked, err := c.complete(c.fileCommand, overrides)
+	c.Streams = streams
+	return checked, err
 }
 
 // A loader applies a file and a command line to the default settings.

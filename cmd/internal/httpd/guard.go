@@ -63,13 +63,13 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	// A request for events or books may last all day. Enter registers its connection, so that a reload can close it
 	// if the client's network is no longer allowed.
-	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.Access().Enter(conn) {
-		defer g.Access().Leave(conn)
+	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.access().Enter(conn) {
+		defer g.access().Leave(conn)
 	}
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address is in no network.
 	client := remote.Addr()
 	host := hostOf(r.Host)
-	isAllowed := g.Access().Allows(client)
+	isAllowed := g.access().Allows(client)
 	needsNoLogin := isAllowed && !g.Security.HasPasswords
 	switch {
 	case !g.isOwnName(host):

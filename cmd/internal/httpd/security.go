@@ -82,6 +82,16 @@ func DemandsTLS(name string) bool {
 	return s.HasTLS
 }
 
+// DemandsPasswords reports whether the port refuses a client without a password. That is also so if the file cannot be read,
+// because the port then does not open.
+func DemandsPasswords(name string) bool {
+	if name == "" {
+		return false
+	}
+	s, _, err := peekSecurity(name)
+	return s.HasPasswords || err != nil
+}
+
 // peekSecurity parses the file, but neither validates it nor opens the files that it names.
 func peekSecurity(name string) (_ Security, text []byte, err error) {
 	text, err = os.ReadFile(name)

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	toolkit "github.com/prometheus/exporter-toolkit/web"
-	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -44,7 +44,7 @@ const (
 type Port struct {
 	Listener net.Listener // of TCP
 	Security Security
-	Allow    []netip.Prefix // the networks of the clients; nil means all private networks
+	Allow    []netip.Prefix // the networks of the clients at the start; see admit.Networks
 	Hosts    []string       // the DNS names of the node; a port is ignored
 	Clients  int            // This many more connections are accepted, for the clients of /live.
 	Log      *slog.Logger
@@ -53,16 +53,20 @@ type Port struct {
 	SharesMessages bool // Every client that passes the other checks gets them.
 	IsLocal        bool // The port is on loopback, and no proxy is known. The users of this host get them.
 
-	refused atomic.Uint64
-	access  *retransmit.Access
-	once    sync.Once
+	refused  atomic.Uint64
+	admitted *retransmit.Access
+	once     sync.Once
 }
 
-// Access returns the allowed networks, which start as Allow. To change them while the port serves, change the
-// result, and not Allow. It also knows the connections with a running request, and closes those that a change excludes.
-func (p *Port) Access() *retransmit.Access {
-	p.once.Do(func() { p.access = retransmit.NewAccess(p.Allow, nil) })
-	return p.access
+// Review replaces the allowed networks while the port serves, and closes the running requests that this excludes.
+func (p *Port) Review(allow []netip.Prefix) error {
+	return p.access().Review(admit.Networks(allow, p.Security.HasPasswords))
+}
+
+// access has the allowed networks, and knows the connections with a running request.
+func (p *Port) access() *retransmit.Access {
+	p.once.Do(func() { p.admitted = retransmit.NewAccess(admit.Networks(p.Allow, p.Security.HasPasswords), nil) })
+	return p.admitted
 }
 
 // connKey is a key of the context of a request. Its value is the net.Conn.
@@ -111,13 +115,50 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	return nil
 }
 
-// limitedListener limits the rate and the number of connections. Further ones wait in the kernel's queue.
+// limitedListener limits the rate and the number of connections. Those above the rate wait in the kernel's queue.
 func (p *Port) limitedListener() net.Listener {
 	accepts := rate.NewLimiter(requestRate, requestRate)
 	if p.Security.HasTLS {
 		accepts = rate.NewLimiter(handshakeRate, handshakeRate)
 	}
-	return netutil.LimitListener(pacedListener{p.Listener, accepts}, connLimit(p.Clients))
+	return sharedListener{pacedListener{p.Listener, accepts}, p, retransmit.NewPlaces(connLimit(p.Clients))}
+}
+
+// A sharedListener closes and counts each connection that gets no place, or loses it to another host.
+type sharedListener struct {
+	net.Listener
+	port   *Port
+	places *retransmit.Places
+}
+
+func (l sharedListener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		refuse := func() {
+			l.port.refused.Add(1)
+			c.Close()
+		}
+		host := retransmit.AddrOf(c.RemoteAddr()).Addr()
+		claim := retransmit.Claim{Host: host, IsStranger: !l.port.access().Allows(host), Displace: refuse}
+		if release, ok := l.places.Take(claim); ok {
+			return &placedConn{c, release}, nil
+		}
+		refuse()
+	}
+}
+
+// A placedConn frees its place when it is closed.
+type placedConn struct {
+	net.Conn
+	release func()
+}
+
+func (c *placedConn) Close() error {
+	c.release()
+	return c.Conn.Close()
 }
 
 type pacedListener struct {

@@ -153,8 +153,7 @@ func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
 	return s.listenHTTP(nil, security, ready)
 }
 
-// listenHTTP opens the HTTP port, unless l is its socket already. It refuses an address that other hosts can reach, unless
-// passwords or the key allow protect it.
+// listenHTTP opens the HTTP port, unless l is its socket already.
 func (s *Services) listenHTTP(l net.Listener, security httpd.Security, ready *Ready) (_ *httpd.Port, err error) {
 	c, log := s.config, s.log
 	if l == nil {
@@ -169,9 +168,6 @@ func (s *Services) listenHTTP(l net.Listener, security httpd.Security, ready *Re
 		if !admit.Allowed(c.Allow, bound) {
 			log.Warn("the HTTP port answers only /healthz; add its address to --allow", "http", l.Addr().String())
 		}
-	case !security.HasPasswords && c.Allow == nil:
-		l.Close()
-		return nil, c.Wrong("http", config.ErrExposed)
 	case security.HasPasswords && !security.HasTLS:
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
@@ -196,8 +192,6 @@ func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 		ofHTTP = c.Wrong("http_config", err)
 	case security.Warning() != "":
 		ofHTTP = c.Wrong("http_config", errors.New(security.Warning()))
-	case mayBeExposed(c, security):
-		ofHTTP = c.Wrong("http", config.ErrExposed)
 	case c.HTTP.IsLoopback() && len(c.Allow) > 0 && !slices.ContainsFunc(c.Allow, hasLoopback):
 		ofHTTP = c.Wrong("http", errors.New("it answers only /healthz, so `moldtape status` fails; add 127.0.0.0/8 to allow"))
 	}
@@ -205,9 +199,18 @@ func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 	return append(c.CheckHost(ctx), faults...)
 }
 
-// mayBeExposed reports whether listenHTTP may fail with config.ErrExposed.
-func mayBeExposed(c *config.Config, security httpd.Security) bool {
-	return c.HTTP != "" && !c.HTTP.IsLoopback() && c.Allow == nil && !security.HasPasswords
+// LoopbackOnly returns a fault for each server that listens for other hosts, but serves only loopback; see Config.LoopbackOnly.
+func LoopbackOnly(c *config.Config) config.Faults {
+	return c.LoopbackOnly(httpd.DemandsPasswords(c.HTTPConfig))
+}
+
+// WarnOfLoopbackOnly logs the faults of LoopbackOnly, and returns them.
+func WarnOfLoopbackOnly(c *config.Config, log *slog.Logger) config.Faults {
+	faults := LoopbackOnly(c)
+	for _, f := range faults {
+		log.Warn(f.String())
+	}
+	return faults
 }
 
 func hasLoopback(network netip.Prefix) bool {

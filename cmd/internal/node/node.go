@@ -120,7 +120,19 @@ func (n *node) renewBooks() {
 // openParts makes the open parts match the planned ones and the jobs of the channels. It returns the errors by part.
 func (n *node) openParts(ctx context.Context, scope updateScope) map[string]error {
 	n.wanted = append(n.role.channelJobs(), n.planned...)
+	if scope == updateAll {
+		n.reportLoopbackOnly()
+	}
 	return n.reconcile(ctx, scope)
+}
+
+// reportLoopbackOnly shows the servers that refuse all other hosts in the log and in the status.
+func (n *node) reportLoopbackOnly() {
+	var all []health.Problem
+	for _, f := range WarnOfLoopbackOnly(n.Config, n.Log) {
+		all = append(all, health.Problem{Kind: health.LoopbackOnly, Cause: "allow", Text: f.String()})
+	}
+	n.problems.setAll("allow", all)
 }
 
 // followIfNeeded runs the follower, which loads the archive, once a server needs it. A node without servers never loads it.

@@ -24,6 +24,7 @@ import (
 // OpenReplay binds the servers of a replay, in the protocols of its packets, and enters them in ready.
 // It returns when they can give a snapshot of the first position.
 func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Ready) (*Services, error) {
+	WarnOfLoopbackOnly(o.Config, o.Log)
 	s := newServices(o.Config, o.Log)
 	for _, line := range replay.LinesOf(player.Config().Streams) {
 		s.roles[line] = "a line" // No server may send to a group that the replay uses.

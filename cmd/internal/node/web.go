@@ -55,7 +55,7 @@ func (n *node) webParts(c *config.Config, w site) []part {
 		n.serveSite(s, port, w)
 		return nil
 	}
-	settings := settingsOf(c.HTTP, c.HTTPHosts, c.HTTPMessages, security.Digest, securityErr, mayBeExposed(c, security), c.LiveClients, c.BookChanges, w.settings)
+	settings := settingsOf(c.HTTP, c.HTTPHosts, c.HTTPMessages, security.Digest, securityErr, c.LiveClients, c.BookChanges, w.settings)
 	return []part{{name: "http", kind: health.NotServing, settings: settings, open: open}}
 }
 
@@ -117,7 +117,7 @@ func (n *node) serveSite(s *Services, port *httpd.Port, w site) {
 		port.Clients = s.config.LiveClients
 	}
 	s.Tasks = append(s.Tasks, func(ctx context.Context) error { return p.serve(ctx, port) })
-	s.updates = append(s.updates, func(c *config.Config) error { return port.Access().Review(c.Allow) })
+	s.updates = append(s.updates, func(c *config.Config) error { return port.Review(c.Allow) })
 }
 
 // pages is the HTTP handler of a node. Some keys, such as the time zone, change only what the pages show. When a reload

@@ -150,7 +150,7 @@ groups:
           action: Check its network path, and whether this host drops packets; `moldtape status` has the share.
 
       - alert: MoldtapeConfiguration
-        expr: moldtape_cause{kind=~"reload|acks|retention|not_serving|not_in_use|no_schema|no_hours|line_closed|unresolved|peer_feed"}
+        expr: moldtape_cause{kind=~"reload|acks|retention|not_serving|loopback_only|not_in_use|no_schema|no_hours|line_closed|unresolved|peer_feed"}
         for: 1m
         labels: {severity: warning}
         annotations:

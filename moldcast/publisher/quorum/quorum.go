@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 )
 
 // maxArchives limits the archives that are tracked.
@@ -24,7 +25,7 @@ const silentAfter = moldcast.Instant(3 * AckKeepAlive)
 type Config struct {
 	Session moldcast.Session
 	K       int            // archives that must hold a message, 1..64
-	Allow   []netip.Prefix // networks that may acknowledge; nil: all
+	Allow   []netip.Prefix // networks that may acknowledge; the default is loopback, or with a Key every address
 	Key     []byte         // see AckCodec
 }
 
@@ -108,6 +109,7 @@ type archive struct {
 
 // New checks the ranges of c and returns a Quorum.
 func New(c Config) (*Quorum, error) {
+	c.Allow = admit.Networks(c.Allow, len(c.Key) > 0)
 	if c.K < 1 || c.K > maxArchives {
 		return nil, fmt.Errorf("quorum of %d: want 1 to %d archives", c.K, maxArchives)
 	}
@@ -128,7 +130,7 @@ func (q *Quorum) Offer(now moldcast.Instant, from netip.Addr, datagram []byte, s
 }
 
 func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s *moldcast.Sender) AckVerdict {
-	if q.cfg.Allow != nil && !slices.ContainsFunc(q.cfg.Allow, func(p netip.Prefix) bool { return p.Contains(from) }) {
+	if !admit.Allowed(q.cfg.Allow, from) {
 		return AckNotAllowed
 	}
 	a, err := q.codec.Parse(datagram)

@@ -31,6 +31,9 @@ func newQuorumRig(t *testing.T, n, ring int, c Config) *quorumRig {
 		t.Fatal(err)
 	}
 	c.Session = ackSession
+	if c.Allow == nil {
+		c.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	}
 	q, err := New(c)
 	if err != nil {
 		t.Fatal(err)
@@ -311,5 +314,20 @@ func TestQuorumDoesNotAllocate(t *testing.T) {
 		r.q.Seq(r.s.Sent())
 	}); n > 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestWithoutAllowOrAKeyOnlyLoopbackAcknowledges(t *testing.T) {
+	for _, c := range []struct {
+		key, from string
+		want      AckVerdict
+	}{{"", "127.0.0.1", AckMalformed}, {"", "10.0.0.1", AckNotAllowed}, {"a key", "10.0.0.1", AckMalformed}} {
+		q, err := New(Config{K: 1, Key: []byte(c.key)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := q.Offer(0, netip.MustParseAddr(c.from), nil, nil); got != c.want { // Only an admitted datagram is parsed.
+			t.Errorf("%+v: got %v", c, got)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
@@ -64,7 +66,10 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 		w.config.Addr = mcast.At(ownServerAddr)
 		sockets.UDP = must(w.network.Listen(mcast.ListenConfig{Addr: ownServerAddr}))
 	}
-	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Resident().Views), Log: slog.New(slog.DiscardHandler)})
+	server := venue.New(venue.Config{
+		Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Resident().Views), Log: slog.New(slog.DiscardHandler),
+		Admit: admit.Config{Allow: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}},
+	})
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- server.Run(ctx) }()

@@ -1,4 +1,5 @@
 // Package admit protects a request server with an allow-list and rate limits.
+// Its function Networks decides which clients any server of moldtape admits.
 //
 // An answer is about 75 times as large as its request, and the source address
 // of a datagram can be forged. An unguarded server is therefore an amplifier.
@@ -38,32 +39,28 @@ const (
 // Config holds the limits. Rates are requests a second, or Unlimited. A zero
 // field selects its default.
 type Config struct {
-	Allow    []netip.Prefix // the networks that are answered
+	Allow    []netip.Prefix // the networks that are answered; the default is loopback
 	Client   float64        // for each client
 	Loopback float64        // for each client on this host
 	Total    float64        // for all clients together
 }
 
-var defaultAllow = DefaultAllow()
-
-// DefaultAllow returns the loopback, private (RFC 1918, RFC 4193), shared
-// (RFC 6598) and link-local networks.
-func DefaultAllow() (networks []netip.Prefix) {
-	for _, s := range []string{
-		"127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "169.254.0.0/16",
-		"::1/128", "fc00::/7", "fe80::/10",
-	} {
-		networks = append(networks, netip.MustParsePrefix(s))
+// Networks returns the networks that a server admits, for Allowed. An allow-list always decides, even an empty one.
+// Without it, a server that demands a password admits every address, and any other server only loopback. The result is
+// nil in that last case.
+func Networks(allow []netip.Prefix, hasPasswords bool) []netip.Prefix {
+	if allow == nil && hasPasswords {
+		return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	}
-	return networks
+	return allow
 }
 
-// Allowed reports whether addr is in one of the networks. Nil means DefaultAllow.
+// Allowed reports whether addr is in one of the networks. Nil means loopback, and an empty list means nobody.
 func Allowed(networks []netip.Prefix, addr netip.Addr) bool {
-	if networks == nil {
-		networks = defaultAllow
-	}
 	addr = addr.Unmap().WithZone("")
+	if networks == nil {
+		return addr.IsLoopback()
+	}
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 

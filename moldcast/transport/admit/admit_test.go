@@ -11,19 +11,22 @@ import (
 
 const second = moldcast.Instant(time.Second)
 
+var everyone = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
+
 func host(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 }
 
 func TestOnlyAllowedUnicastSendersAreAdmitted(t *testing.T) {
-	everyone := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	for _, c := range []struct {
 		allow   []netip.Prefix
 		want    admit.Verdict
 		senders []string
 	}{
-		{nil, admit.Admitted, []string{"127.0.0.7:1", "10.1.2.3:1", "172.31.0.1:1", "192.168.0.1:1", "169.254.0.1:1", "[::ffff:10.0.0.1]:1", "[fe80::1%lo]:1"}},
-		{nil, admit.NotAllowed, []string{"192.0.2.1:1", "172.32.0.1:1", "[2001:db8::1]:1"}},
+		{nil, admit.Admitted, []string{"127.0.0.7:1", "[::1]:1", "[::ffff:127.0.0.1]:1"}},
+		{nil, admit.NotAllowed, []string{"10.1.2.3:1", "172.31.0.1:1", "192.168.0.1:1", "169.254.0.1:1", "[fe80::1%lo]:1", "192.0.2.1:1", "[2001:db8::1]:1"}},
+		{admit.Networks(nil, true), admit.Admitted, []string{"192.0.2.1:1", "[::ffff:10.0.0.1]:1", "[fe80::1%lo]:1"}},
+		{admit.Networks([]netip.Prefix{}, true), admit.NotAllowed, []string{"127.0.0.1:1", "10.1.2.3:1"}},
 		{everyone[1:], admit.NotAllowed, []string{"127.0.0.1:1"}},
 		{everyone, admit.Admitted, []string{"192.0.2.1:1"}},
 		{everyone, admit.BadSender, []string{"10.0.0.1:0", "0.0.0.0:1", "0.1.2.3:1", "224.0.0.1:1", "240.0.0.1:1", "255.255.255.255:1", "[ff02::1]:1", "[::]:1"}},
@@ -57,6 +60,7 @@ func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 		"total":         {admit.Config{Total: 4000}, host, 100, 5000},
 		"unlimited":     {admit.Config{Client: admit.Unlimited}, anyPort("10.0.0.1"), 100, flood},
 	} {
+		c.config.Allow = everyone
 		a, got := admit.New(c.config), 0
 		for i := range flood {
 			if now := second / flood * moldcast.Instant(i); a.Admit(now, c.from(i)) == admit.Admitted {
@@ -72,7 +76,7 @@ func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 
 // Forged senders neither cancel a debt nor take the tokens of a known client.
 func TestForgedSendersDoNotAffectKnownClients(t *testing.T) {
-	a, admitted := admit.New(admit.Config{Client: 2}), 0
+	a, admitted := admit.New(admit.Config{Allow: everyone, Client: 2}), 0
 	a.Admit(0, host(0))
 	a.Answered(0, host(1).Addr(), 60_000)
 	for i := range 20_000 {
