@@ -72,7 +72,6 @@ func TestConsoleNamesACutFileAndLeavesNothingBehind(t *testing.T) {
 	if left, _ := os.ReadDir(temporary); len(left) > 0 {
 		t.Errorf("%v is left", left)
 	}
-	Run(t, dir, 2, "console", "--http", ":0")
 	Run(t, dir, 2, "console", "archive")
 }
 

@@ -45,7 +45,7 @@ func newPublishCommand(e *env) command {
 		long: `It ends with End of Session, also after a signal. With --gate, it does so only if the quorum
 of archives holds every message, and otherwise exits with 1.`,
 		example: `moldtape publish --group 239.255.0.1:26400 --interface lo --generate 100000 --rate 20000
-moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --retransmit-listen :26401 --allow 10.20.0.0/16`,
+moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --retransmit-listen 127.0.0.1:26401`,
 		groups: []string{
 			"What to publish: input generate seed",
 			"How to send: group session rate packet-messages linger",

@@ -61,7 +61,7 @@ Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-li
 The file of --config may give each channel its own groups and servers.
 Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
-moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen 127.0.0.1:26401`,
+moldtape replay DAY1 --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen 127.0.0.1:26401`,
 		groups: []string{
 			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,

@@ -165,7 +165,7 @@ type Web struct {
 // Requests are the keys of a request server.
 type Requests struct {
 	RetransmitListen Service        `name:"retransmit_listen" arg:"ADDR" help:"Answer retransmission requests on this address."`
-	Allow            []netip.Prefix `name:"allow" guards:"server" for:"capture retransmit publish replay console demo" help:"Serve only this network. Without it, a server that has no passwords serves only loopback."`
+	Allow            []netip.Prefix `name:"allow" guards:"server" for:"capture retransmit publish replay console demo" help:"Serve this network. Without it or passwords, only loopback is served."`
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" guards:"server" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" guards:"server" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
