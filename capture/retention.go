@@ -13,8 +13,7 @@ import (
 // Retention removes old segments while a node captures. Package retention decides what to delete; this type only repeats that,
 // and logs the results.
 //
-// New limits that would delete most of the archive may be a typing error. So retention.Guard delays them for a day, and
-// meanwhile deletes only what keeps the disk from filling.
+// While retention.Guard delays the limits, or the bucket is down, it deletes only what keeps the disk from filling.
 type Retention struct {
 	Rules retention.Rules
 	By    string // the user, for the audit log
@@ -53,21 +52,20 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	}
 }
 
-// pause waits for a minute. While the limits are delayed, it watches the disk, which could fill in that time.
+// pause waits for a minute. While the limits are behind, it watches the disk, which could fill in that time.
 func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *retention.Guard) error {
 	end := time.Now().Add(time.Minute)
-	for guard.Waiting != nil && time.Now().Before(end) {
+	for guard.IsBehind() && time.Now().Before(end) {
 		report, err := guard.MakeRoom(ctx, archive)
 		if report.Removed > 0 {
-			r.Log.Warn("the disk is almost full, so the waiting limits have deleted the oldest segments", "removed", report.Removed)
+			r.Log.Warn("the disk is almost full, so retention has deleted the oldest segments without further delay", "removed", report.Removed)
 		}
 		if err != nil {
-			r.Log.Error("retention cannot make room; it is tried again", "err", err)
-			break
+			r.Log.Error("retention cannot make all the room that is needed; it is tried again", "err", err)
 		}
 		wait := 2 * time.Second
-		hasSearched := report.BytesBefore > 0   // The report is empty while the disk has room.
-		if hasSearched && report.Removed == 0 { // A search loads many recordings, so one in vain is not repeated soon.
+		hasSearched := report.BytesBefore > 0 || err != nil // The report is empty while the disk has room.
+		if hasSearched && report.Removed == 0 {             // A search loads many recordings, so one in vain is not repeated soon.
 			wait = 15 * time.Second
 		}
 		if err := mcast.Sleep(ctx, wait); err != nil {

@@ -5,11 +5,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"os"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 const impairLogQueue = 16 << 10 // entries
@@ -43,8 +43,8 @@ type impairEntry struct {
 var lossNames = [...]string{impair.Alone: "alone", impair.InBurst: "burst", impair.Scripted: "drop"}
 
 // createImpairLog creates the file, and starts the goroutine that writes it.
-func createImpairLog(path string) (*impairLog, error) {
-	file, err := os.Create(path)
+func createImpairLog(path string, files userfile.Rules) (*impairLog, error) {
+	file, err := files.Forced().Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: cannot create the impairment log: %w", ErrConfig, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // This file opens the sockets of a replay before it starts. Each stream goes to one or more lines, which are addresses such
@@ -75,7 +76,8 @@ type NetworkConfig struct {
 	Socket    mcast.SendConfig // for all sockets; Log must be set, and Addr is ignored
 	Frames    bool             // send Ethernet frames instead of using UDP sockets; see mcast.Frames
 	Impair    []Impairment
-	ImpairLog string // the file that lists impaired packets; may be empty
+	ImpairLog string         // the file that lists impaired packets; may be empty
+	Files     userfile.Rules // for ImpairLog
 }
 
 // Network holds the sockets and the impaired lines of a replay.
@@ -95,7 +97,7 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 		return nil, err
 	}
 	if c.ImpairLog != "" {
-		n.log, err = createImpairLog(c.ImpairLog)
+		n.log, err = createImpairLog(c.ImpairLog, c.Files)
 		if err != nil {
 			return nil, err
 		}

@@ -196,8 +196,10 @@ func (a *Archive) refreshHolds() error {
 	return a.local.audit.read(a.local.disk)
 }
 
-// loggedHold returns the hold that the audit log had for a recording when it was last read, or nil.
-func (a *Archive) loggedHold(recording string) *Hold { return (*a.local.audit.holds.Load())[recording] }
+// loggedHolds returns the holds that the audit log had for a recording when it was last read.
+func (a *Archive) loggedHolds(recording string) Holds {
+	return (*a.local.audit.holds.Load())[recording]
+}
 
 func (a *Archive) write(e *AuditEntry, v *View, line *history.Entry) error {
 	return a.backend.Write(e, v, line)

@@ -7,15 +7,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// This file places and releases the legal hold of one recording. A hold forbids every deletion, whatever the limits of
+// This file places and ends the legal holds of one recording. A hold forbids every deletion, whatever the limits of
 // retention say. It is written to both the audit log and the manifest, and counts if either has it, so one damaged line
 // releases nothing. View.Protection reads it, and archive_dueholds.go extends holds to later recordings.
 
-// Hold protects a recording from removal until Release. The argument by names the user. An existing hold may be placed again
-// if the audit log has lost it, or if it is only borrowed from another recording; see Protection. Errors wrap ErrNotFound,
-// ErrOnHold or ErrReason.
-func (a *Archive) Hold(r Ref, reason, by string) error {
-	if err := a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by}); err != nil {
+// Hold adds a hold to a recording, and sets its time. An existing hold may be placed again if the audit log has lost it, or if
+// it is only borrowed from another recording; see Protection. Errors wrap ErrNotFound, ErrOnHold or ErrReason.
+func (a *Archive) Hold(r Ref, h Hold) error {
+	if err := a.addHold(r, h); err != nil {
 		return err
 	}
 	// A repair has stored the messages of a redundant recording again, in other recordings. Those need the hold too.
@@ -29,13 +28,31 @@ func (a *Archive) Hold(r Ref, reason, by string) error {
 	return a.PlaceDueHolds(a.views.Views())
 }
 
-// Release ends a hold. If a hold with another reason covers the recording, such as that of its date,
-// that one takes its place. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
-func (a *Archive) Release(r Ref, reason, by string) error {
-	if err := a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by}); err != nil {
-		return err
-	}
-	return a.PlaceDueHolds([]*View{a.views.view(r)})
+func (a *Archive) addHold(r Ref, h Hold) error {
+	return a.changeHolds(r, h.Reason, func(v *View, p Protection) error {
+		if p.Holds.Has(h) && !p.Unlogged.Has(h) && !p.Borrowed {
+			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, h.Reason)
+		}
+		e := a.stamped(AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: h.Reason, By: h.By, Of: h.Of})
+		return a.backend.Write(&e, v, &history.Entry{Hold: new(e.Hold())})
+	})
+}
+
+// EndHold takes one hold from a recording, and leaves its others. The hold of a date or of a replaced recording comes back
+// unless it has ended there first, so commands call retention.Release. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
+func (a *Archive) EndHold(r Ref, h Hold, reason, by string) error {
+	return a.changeHolds(r, reason, func(v *View, p Protection) error {
+		if !p.Holds.Has(h) {
+			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
+		}
+		e := a.stamped(AuditEntry{Event: history.AuditHoldEnded, Session: r.String(), Reason: reason, By: by, Ends: &h})
+		line := history.Entry{HoldEnded: &h}
+		if isLast := len(p.Holds) == 1; isLast {
+			e.Event = history.AuditRelease
+			line = history.Entry{Released: true}
+		}
+		return a.backend.Write(&e, v, &line)
+	})
 }
 
 func checkReason(reason string) error {
@@ -45,10 +62,9 @@ func checkReason(reason string) error {
 	return nil
 }
 
-// changeHold stores an entry that places or releases a hold. It does so within View.Change, so that no deletion runs
-// meanwhile.
-func (a *Archive) changeHold(r Ref, e AuditEntry) error {
-	if err := checkReason(e.Reason); err != nil {
+// changeHolds calls write within View.Change, so that no deletion runs meanwhile.
+func (a *Archive) changeHolds(r Ref, reason string, write func(*View, Protection) error) error {
+	if err := checkReason(reason); err != nil {
 		return err
 	}
 	v, err := a.LoadOne(r, FilesOnly) // This finds the recording without reading the audit log.
@@ -56,20 +72,7 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 		return err
 	}
 	return v.Change(func(c *Change) error {
-		p := c.Protection()
-		hasLastingHold := p.Hold != nil && !p.Unlogged && !p.Borrowed // Any other hold may be placed again.
-		switch {
-		case e.Event == history.AuditHold && hasLastingHold:
-			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, p.Hold.Reason)
-		case e.Event == history.AuditRelease && p.Hold == nil:
-			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
-		}
-		e = a.stamped(e)
-		line := history.Entry{Released: true} // for the manifest, while e is for the audit log
-		if e.Event == history.AuditHold {
-			line = history.Entry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: e.Time}}
-		}
-		if err := a.backend.Write(&e, v, &line); err != nil {
+		if err := write(v, c.Protection()); err != nil {
 			return err
 		}
 		return v.refreshWithHolds()

@@ -16,11 +16,13 @@ func (a *Archive) Space() *Space {
 	if a.local == nil {
 		return nil
 	}
-	return a.local.space()
+	return a.local.disk.Space(a.local.reserve())
 }
 
-// SpaceOf is Archive.Space for a folder that has no archive yet.
-func SpaceOf(dir string) *Space { return disk.Dir{FS: vfs.Default, Root: dir}.Space(0) }
+// SpaceOf measures the disk for a new archive in a folder, with Options.MinFree. It returns nil if that fails.
+func SpaceOf(dir string, minFree int64) *Space {
+	return disk.Dir{FS: vfs.Default, Root: dir}.SpaceBesideCapture(uint64(minFree))
+}
 
 // CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files
 // that can wait. It leaves the last free space to the capture.
@@ -35,7 +37,7 @@ func (a *Archive) CheckRoom() error {
 // CheckCacheRoom returns an error that wraps ErrDiskFull unless the disk can spare so many bytes for a cache.
 func (a *Archive) CheckCacheRoom(bytes int) error {
 	// The headroom is the free space that would remain above the reserve. Caches need at least cacheAbove of it.
-	if headroom(a.Space(), bytes) < cacheAbove {
+	if a.local != nil && headroom(a.local.space(), bytes) < cacheAbove {
 		return fmt.Errorf("%w: the free space of %s is kept for messages", ErrDiskFull, a.Dir())
 	}
 	return nil

@@ -94,10 +94,13 @@ func (a *Archive) IsCongested() bool {
 
 // LockChannel reserves a channel for this capture until Close or UnlockChannel. The error wraps
 // ErrLocked if another capture has reserved it.
-// The name must be valid.
+// The name must be valid. From now on, other processes leave this one its reserve of free space.
 func (a *Archive) LockChannel(channel string) error {
 	if a.writer == nil {
 		return errNotWriter
+	}
+	if a.local.withdraw.Load() == nil {
+		a.local.announce()
 	}
 	err := a.local.channels.Claim(a.local.disk, disk.RecordingsDir+"/"+channel)
 	if err == ErrLocked {
@@ -198,5 +201,8 @@ func (a *Archive) Tune(o Options) {
 	tuned.MinFree = o.MinFree
 	tuned.QueueBytes = o.QueueBytes
 	a.tuned.Store(&tuned)
+	if a.local.withdraw.Load() != nil {
+		a.local.announce()
+	}
 	a.writer.gate.SetLimit(o.QueueBytes)
 }

@@ -76,7 +76,7 @@ func crashes(round uint64) (all []crash) {
 	a := d.Writer()
 	Check(a.Seal(Ctx, nil))
 	Must(snapshot.Put(Must(a.LoadOne(Day1, store.FilesOnly)), 5, strings.NewReader("state"), "test"))
-	Check(a.Hold(Day2, "case 7", "test"))
+	Check(a.Hold(Day2, store.Hold{Reason: "case 7", By: "test"}))
 	locked(func() { now.hold, now.prunable = true, 2001 })
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(d.Verify().Bytes * 3 / 4)}, false, "test"))
 	locked(func() { now.damaged = Between(1, 300) })

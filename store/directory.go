@@ -36,8 +36,9 @@ type directory struct {
 	views    *Registry
 	disk     disk.Dir
 	journals journalSet
-	free     atomic.Int64 // the free bytes on the disk at the last checkFree
-	evictor  evictor      // deletes cache files when space is short
+	free     atomic.Int64           // the free bytes on the disk at the last checkFree
+	withdraw atomic.Pointer[func()] // ends the announcement of the reserve; nil unless this process is a capture
+	evictor  evictor                // deletes cache files when space is short
 
 	identity        identity.Keeper // archive.json, with the ID and the number of the last journal
 	identityRefused sync.Once       // logs that archive.json is not rewritten
@@ -56,7 +57,7 @@ func newDirectory(views *Registry, root string) *directory {
 	d.identity = identity.Keeper{Dir: d.disk, Renew: d.newIdentity}
 	d.journals.dir = d
 	d.journals.open = map[uint64]*openJournal{}
-	d.audit.holds.Store(new(history.Holds))
+	d.audit.holds.Store(new(history.HoldsByName))
 	d.free.Store(math.MaxInt64) // Nothing is measured yet.
 	return d
 }
@@ -68,6 +69,7 @@ func (d *directory) close() {
 		j.Close()
 	}
 	d.channels.Release()
+	d.replaceAnnouncement(nil)
 }
 
 func (d *directory) has(r Ref) bool { return !d.disk.Missing(r.Dir()) }

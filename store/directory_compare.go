@@ -34,8 +34,8 @@ import (
 // An auditLog keeps the content of a directory's whole audit log in memory. The log only grows, so the first read takes all
 // lines, and later reads take the new ones. If the file was replaced, it starts again.
 type auditLog struct {
-	holds  atomic.Pointer[history.Holds] // as of the last read; the map is never changed, so readers need no lock
-	isRead atomic.Bool                   // set by the first read, or by Archive.KeepLogInMemory
+	holds  atomic.Pointer[history.HoldsByName] // as of the last read; the map is never changed, so readers need no lock
+	isRead atomic.Bool                         // set by the first read, or by Archive.KeepLogInMemory
 
 	mu       sync.Mutex       // held during I/O; guards the rest
 	follower history.Follower // knows how far the file was read
@@ -110,8 +110,8 @@ func (d *directory) agreeWithOwnLines(views []*View) bool {
 	for _, v := range views {
 		d.compareWith(v, common.forRecording(v, log))
 		s := v.Sealed()
-		hasSameHold := (s.Hold == nil) == (log.Holds[v.name] == nil)
-		hasDifference := len(s.suspects) > 0 || !hasSameHold
+		hasSameHolds := len(s.Holds) == len(log.Holds[v.name])
+		hasDifference := len(s.suspects) > 0 || !hasSameHolds
 		if hasDifference || s.Err != nil || !d.has(v.ref) {
 			return false
 		}
@@ -184,7 +184,7 @@ func (d *directory) compareWith(v *View, log *auditExcerpt) {
 	log.folder.IsDeleted = !log.folder.HasRuns && !d.has(v.ref)
 	v.replace(func(old Sealed) Sealed {
 		inputs := old.inputs.refreshed(d.disk, v.ref)
-		log.folder.HasActions = inputs.manifest.Hold != nil || len(inputs.manifest.Snapshots) > 0
+		log.folder.HasActions = len(inputs.manifest.Holds) > 0 || len(inputs.manifest.Snapshots) > 0
 		log.suspects = old.suspects
 		inputs.audit = log
 		return inputs.toSealed(v.ref)

@@ -145,7 +145,9 @@ func changesOf(dir string, ref store.Ref) []func() {
 		Check(a.Close())
 	}
 	return []func(){
-		func() { ask(dir, afterPlant, func(a *store.Archive) { Check(a.Hold(ref, "case", "test")) }) },
+		func() {
+			ask(dir, afterPlant, func(a *store.Archive) { Check(a.Hold(ref, store.Hold{Reason: "case", By: "test"})) })
+		},
 		func() { ask(dir, afterPlant, func(a *store.Archive) { PruneOldest(a) }) },
 		func() {
 			ask(dir, afterPlant, func(a *store.Archive) { Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)) })
@@ -240,7 +242,7 @@ func TestANodeRemovesWhatAPruneWould(t *testing.T) {
 	dir := writePlant(t, smallPlant)
 	node := Must(store.Open(dir, afterPlant))
 	defer node.Close()
-	Check(node.Hold(smallPlant.Ref(1, 1), "case", "test"))
+	Check(node.Hold(smallPlant.Ref(1, 1), store.Hold{Reason: "case"}))
 	size := int64(Must(retention.Apply(Ctx, node, retention.Rules{Keep: -1, MaxBytes: -1}, "test")).BytesAfter)
 	for _, rules := range []retention.Rules{
 		{Keep: -1, MaxBytes: size - 16_000},

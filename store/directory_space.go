@@ -45,8 +45,24 @@ func headroom(space *Space, taken int) float64 {
 	return space.Headroom(taken)
 }
 
-// space measures the disk. It returns nil if that fails.
-func (d *directory) space() *Space { return d.disk.Space(uint64(d.tuned.Load().MinFree)) }
+// space measures the disk. It returns nil if that fails. Only a capture may use all the space above its own reserve.
+func (d *directory) space() *Space {
+	if d.withdraw.Load() != nil {
+		return d.disk.Space(d.reserve())
+	}
+	return d.disk.SpaceBesideCapture(d.reserve())
+}
+
+func (d *directory) reserve() uint64 { return uint64(d.tuned.Load().MinFree) }
+
+// announce makes this process a capture, to which all others leave its present reserve.
+func (d *directory) announce() { d.replaceAnnouncement(new(d.disk.Announce(d.reserve()))) }
+
+func (d *directory) replaceAnnouncement(withdraw *func()) {
+	if old := d.withdraw.Swap(withdraw); old != nil {
+		(*old)()
+	}
+}
 
 // checkFree returns an error that wraps ErrDiskFull if the free space is below
 // Options.MinFree. With margin it requires a quarter more. It deletes cache files before it fails.

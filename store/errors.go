@@ -40,6 +40,6 @@ var (
 
 	// Errors of legal holds.
 	ErrOnHold    = errors.New("the recording is on hold")
-	ErrNotOnHold = errors.New("the recording is not on hold")
+	ErrNotOnHold = errors.New("it is not on hold")
 	ErrReason    = errors.New("want a reason of 1 to 4096 bytes")
 )

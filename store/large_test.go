@@ -50,7 +50,7 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 			for i := range journal.MaxRuns + 1 {
 				r := Must(a.Record(Named(fmt.Sprintf("%064d", i), strings.Repeat("%25", 10))))
 				Fill(r, 1, 6)
-				Check(errors.Join(r.Close(), a.Hold(r.Ref(), strings.Repeat("<", store.MaxReason), "test")))
+				Check(errors.Join(r.Close(), a.Hold(r.Ref(), store.Hold{Reason: strings.Repeat("<", store.MaxReason), By: "test"})))
 			}
 		},
 	} {

@@ -109,7 +109,7 @@ func TestARecordingFromANewerArchiveIsRefused(t *testing.T) {
 	}
 	_, _, err := InMemory(a, Day1).Append(nil, 1, 1, 1000, true) // A server reads in this way.
 	wantRefusal(t, err)
-	wantRefusal(t, a.Release(Day1, "closed", "test"))
+	wantRefusal(t, Release(a, Day1))
 	_, loadErr := a.Load(store.Query{})
 	wantRefusal(t, loadErr)
 	wantRefusal(t, history.Append(Must(a.Disk()), Day1.File(disk.ManifestFile), history.Entry{}))
@@ -137,7 +137,7 @@ func TestAdditionsToLogsAndFoldersAreSkippedAndKept(t *testing.T) {
 	a := d.Writer()
 	AddSegment(a, Named("c", "OTHER"), 1, 101)
 	Equal(t, "messages", ReadAll(t, Must(a.LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, SampleEnd)})
-	Check(a.Release(Day1, "closed", "test"))
+	Check(Release(a, Day1))
 	PruneOldest(a)
 	Check(a.Close())
 
@@ -203,7 +203,7 @@ func TestRetentionDeletesAroundARefusedJournal(t *testing.T) {
 	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	inJournal := Between(v.Segments()[1].Bounds.Next, SampleEnd)
 	AddSegment(a, Day1, SampleEnd, SampleEnd+100)
-	Check(a.Release(Day1, "closed", "test"))
+	Check(Release(a, Day1))
 
 	const dryRun = false
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: 0}, dryRun, "test"))

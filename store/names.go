@@ -29,6 +29,16 @@ func DateIn(name string) string {
 	return word
 }
 
+// DateSpelledBy returns the date that a bare name such as 20261223 or 261223 may mean, or "". Venues name their sessions so.
+func DateSpelledBy(name string) string {
+	for _, layout := range []string{"20060102", "060102"} {
+		if t, err := time.Parse(layout, name); err == nil {
+			return t.Format(time.DateOnly)
+		}
+	}
+	return ""
+}
+
 // SplitName returns the channel of a name, or "", and the rest.
 func SplitName(name string) (channel, word string) {
 	if i := strings.IndexByte(name, '/'); i > 0 {

@@ -54,7 +54,8 @@ type Options struct {
 	SegmentTime time.Duration
 
 	// MinFree is the free disk space in bytes below which nothing is stored.
-	// The default is 1 GiB, or 5 % of the disk if that is less.
+	// The default is 1 GiB, or 5 % of the disk if that is less. Any other job than a capture also stops
+	// before it takes the reserve of a capture that runs on the same disk.
 	MinFree int64
 
 	// QueueBytes limits the bytes that wait in memory to be written.

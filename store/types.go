@@ -63,6 +63,9 @@ type (
 	// (By), and the Time of that.
 	Hold = history.Hold
 
+	// Holds are all those of one recording.
+	Holds = history.Holds
+
 	// An AuditEntry is one line of the audit log, which records what was done to an archive. Event says what has happened,
 	// and decides which other fields are set, such as Session (the name of a recording), File, By and Reason. Archive.Audit
 	// sets Time, Node and Prev, which is the hash of the line before. cmd/manual/15-format.md lists the events and their

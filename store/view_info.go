@@ -39,7 +39,7 @@ func (s *Summary) DropAwaited() {
 // Info describes the recording as it is now, and computes its verdict. It does no I/O, so it knows only the damage that a
 // read or a verification has found, and the differences that the last comparison with the audit log has shown.
 func (v *View) Info() Info {
-	hold := v.Protection().Hold // Protection takes the mutex itself.
+	holds := v.Protection().Holds // Protection takes the mutex itself.
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	st := &v.state
@@ -52,7 +52,8 @@ func (v *View) Info() Info {
 		Extent:         st.extent(v.lastSegment.Load()),
 		Segments:       len(st.segments),
 		PrunedMessages: l.Pruned.Count(),
-		Hold:           hold,
+		Hold:           holds.First(),
+		Holds:          holds,
 		SupersededBy:   l.SupersededBy,
 		Feed:           cmp.Or(l.Feed.Name, moldcast.DefaultFeed),
 		Unit:           l.Feed.Unit,

@@ -38,7 +38,8 @@ type Info struct {
 	LastTime       *time.Time    `json:"last_time"`
 	Segments       int           `json:"segments"` // the number of segments that are not pruned
 	PrunedMessages uint64        `json:"pruned_messages"`
-	Hold           *history.Hold `json:"hold"`                    // nil unless a legal hold forbids deletion
+	Hold           *history.Hold `json:"hold"`                    // the first of Holds, or nil
+	Holds          history.Holds `json:"holds,omitempty"`         // each forbids deletion
 	SupersededBy   string        `json:"superseded_by,omitempty"` // the recording as which the sender has continued
 	Fault          string        `json:"fault,omitempty"`         // the first fault, or why the description may be incomplete
 

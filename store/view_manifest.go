@@ -168,7 +168,7 @@ func (inputs sealedInputs) toSealed(ref Ref) Sealed {
 	c := inventory.Compare(in)
 	c.AddFolder(in, log.folder)
 	sealed := Sealed{
-		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
+		Snapshots: m.Snapshots, Holds: m.Holds, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
 		Settled: log.settled, LostTimes: c.LostTimes, ManifestSize: m.Size(),
 		inputs: inputs, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}

@@ -12,13 +12,13 @@ import (
 // It fails closed: a recording whose manifest is damaged is protected too, because the damaged line may have been a legal
 // hold.
 type Protection struct {
-	Hold *Hold // nil unless the manifest or the audit log has a hold
+	Holds Holds // those of the manifest and of the audit log
 
-	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
-	Unlogged bool
+	// Unlogged are the holds that only the manifest has, because the audit log has lost them.
+	Unlogged Holds
 
-	// Borrowed says that the hold was placed on another recording, which may have the same messages. It stops protecting this
-	// one when the two are proved to differ.
+	// Borrowed says that the holds were placed on another recording, which may have the same messages. They stop protecting
+	// this one when the two are proved to differ.
 	Borrowed bool
 
 	// Damaged is set if the manifest is damaged, or if the View is out of date for good.
@@ -29,9 +29,12 @@ type Protection struct {
 	LostEntries *Fault
 }
 
+// IsHeld reports whether the recording has any hold.
+func (p Protection) IsHeld() bool { return len(p.Holds) > 0 }
+
 // Err is nil unless the recording is on hold, or its damaged manifest may hide a hold.
 func (p Protection) Err() error {
-	if p.Hold == nil {
+	if !p.IsHeld() {
 		return p.Damaged
 	}
 	return cmp.Or(p.Damaged, ErrOnHold)
@@ -41,7 +44,7 @@ func (p Protection) Err() error {
 // a hold at any time, so the result is certain only within View.Change, which holds the lock.
 func (v *View) Protection() Protection {
 	s := v.Sealed()
-	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}
+	p := Protection{Holds: s.Holds, Borrowed: s.HoldsAreBorrowed, Damaged: s.Err}
 	if s.IsReplaced { // Another View has this name now, so this one would not learn of a new hold.
 		p.Damaged = errors.New("the recording has changed meanwhile; repeat the command")
 	}
@@ -49,10 +52,10 @@ func (v *View) Protection() Protection {
 		p.LostEntries = &s.Differences[i]
 	}
 	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
-	if v.env.disk != nil { // This is a directory. In a bucket, s.Hold has all holds already.
-		logged := v.env.owner.loggedHold(v.name)
-		p.Unlogged = p.Hold != nil && logged == nil
-		p.Hold = cmp.Or(p.Hold, logged)
+	if v.env.disk != nil { // This is a directory. In a bucket, s.Holds has all holds already.
+		logged := v.env.owner.loggedHolds(v.name)
+		p.Unlogged = slices.DeleteFunc(slices.Clone(p.Holds), logged.Has)
+		p.Holds = p.Holds.With(logged...)
 	}
 	return p
 }

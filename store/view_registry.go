@@ -32,8 +32,8 @@ type viewOwner interface {
 	// refreshHolds reads the holds that were added to the audit log since the last call.
 	refreshHolds() error
 
-	// loggedHold returns the hold that the audit log had for a recording when it was last read, or nil.
-	loggedHold(recording string) *Hold
+	// loggedHolds returns the holds that the audit log had for a recording when it was last read.
+	loggedHolds(recording string) Holds
 
 	// write and remove are Backend.Write and Backend.Remove.
 	write(*AuditEntry, *View, *history.Entry) error

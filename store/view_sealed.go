@@ -27,8 +27,8 @@ type Sealed struct {
 	Facts     *ledger.Facts                      // of all nodes together; nil in a directory
 	Snapshots map[moldcast.Seq]*history.Snapshot // the application's snapshots by sequence; nil for a removed one
 
-	Hold           *Hold // as the manifest or the bucket has it; View.Protection adds the audit log
-	HoldIsBorrowed bool  // the hold is that of another recording, which may have the same messages
+	Holds            Holds // as the manifest or the bucket has them; View.Protection adds the audit log
+	HoldsAreBorrowed bool  // the holds are those of another recording, which may have the same messages
 
 	Found   []Fault        // the damage that the last verification has stored
 	FoundAt moldcast.Stamp // when it has stored that

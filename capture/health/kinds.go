@@ -35,7 +35,7 @@ const (
 	NotStoring    Kind = "not_storing"        // Received messages are not stored.
 	DiskSlow      Kind = "disk_slow"          // Received messages have waited 1.5 s for the disk.
 	DiskLow       Kind = "disk_low"           // Less than 5 % of the disk is left above the reserve.
-	LimitsWait    Kind = "limits_wait"        // A new keep or max_bytes would delete more than half of the archive, and waits for a day.
+	LimitsWait    Kind = "limits_wait"        // Retention waits for a day, because a new limit would delete more than half of the archive, or a flood has filled max_bytes.
 	NoPackets     Kind = "no_packets"         // A channel or a unit is silent on all lines, although it should send.
 	Lost          Kind = "messages_lost"      // A recording has holes.
 	Unproved      Kind = "hours_unproved"     // On a day of the last week, an outage or a silence may hide messages of the trading hours.
@@ -93,7 +93,7 @@ var Classes = []Class{
 	{NotStoring, Critical, 0, "the archive cannot be written", "received messages are not stored until you remove the cause"},
 	{DiskSlow, Critical, 0, "messages wait for the disk", "they are stored if the disk catches up in time"},
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
-	{LimitsWait, Critical, 0, "retention would delete most of the archive", "correct keep or max_bytes, and reload; if they are right, `moldtape prune` with the same limits applies them now"},
+	{LimitsWait, Critical, 0, "retention would delete most of the archive", "correct keep or max_bytes and reload, or shut out a flood with source=; if all is right, `moldtape prune` with the same limits applies them now"},
 	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route, and that source= names the sender; if the venue is closed, set the keys hours and holidays"},
 	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SUPPLIER` with a request server or another node; a capture may continue meanwhile"},
 	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SUPPLIER` with another node; if the venue was closed, correct the date with `moldtape hours`"},

@@ -57,7 +57,7 @@ func (im *importer) openTemporary() error {
 	if err != nil {
 		return err
 	}
-	im.temporary, err = store.OpenWriter(dir, store.Options{Batch: true, Sync: time.Minute, Log: im.Log})
+	im.temporary, err = store.OpenWriter(dir, store.Options{Batch: true, Sync: time.Minute, MinFree: im.Reserve.On(dir), Log: im.Log})
 	if err != nil {
 		remove()
 		return err

@@ -100,7 +100,6 @@ func (r *Report) noteFit(x *Content) {
 
 // addContents completes the contents, and lists them by name.
 func (r *Report) addContents(contents map[contentKey]*Content) {
-	r.Verdict = "" // A dry run stores nothing that could be judged.
 	for _, x := range contents {
 		if all := x.numbers.Bounds(); !all.Empty() {
 			x.FirstSeq = all.First

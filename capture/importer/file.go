@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/store"
 )
 
 // drainTime is how long a pipe is still read after a cancellation. Ctrl-C also reaches the
@@ -66,13 +68,15 @@ func (im *importer) spool(ctx context.Context, name string, pipe io.Reader) erro
 	im.files = append(im.files, f)
 	copying, stop := context.WithCancelCause(context.Background())
 	go func() {
-		_, err := io.Copy(temp, struct{ io.Reader }{pipe}) // Without splice(2), which would lock the file while it waits.
+		_, err := io.Copy(im.Reserve.Guard(temp), struct{ io.Reader }{pipe}) // Without splice(2), which would lock the file while it waits.
 		stop(cmp.Or(err, io.EOF))
 	}()
 	stopWatching := context.AfterFunc(ctx, func() { time.AfterFunc(drainTime, func() { stop(io.EOF) }) })
 	defer stopWatching()
 	<-copying.Done()
-	if err := context.Cause(copying); err != io.EOF {
+	if err := context.Cause(copying); errors.Is(err, store.ErrDiskFull) {
+		return fmt.Errorf("%s: a pipe is first copied to $TMPDIR, but %w", name, err)
+	} else if err != io.EOF {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	info, err := temp.Stat()

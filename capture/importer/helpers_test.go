@@ -23,6 +23,7 @@ import (
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 type config = importer.Config
@@ -112,7 +113,7 @@ func exportAs(t testing.TB, dir, name string, format capfile.Format) string {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	cfg := export.Config{File: "-", Stdout: &out, Format: format, Range: v.Extent(), AllowHoles: true, Progress: func(_, _ uint64) {}}
+	cfg := export.Config{File: "-", Files: userfile.Rules{Stdout: &out}, Format: format, Range: v.Extent(), AllowHoles: true, Progress: func(_, _ uint64) {}}
 	if _, err := export.Export(t.Context(), v, cfg); err != nil {
 		t.Fatal(err)
 	}

@@ -33,6 +33,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // checkEvery is the number of records between two checks for cancellation.
@@ -44,6 +45,7 @@ type Config struct {
 	Channel string            // if empty, the group and port of a line (see names.go), or "default"
 	Session *moldcast.Session // names the session of message files (see nasdaq.go if nil), and selects one of capture files
 	DryRun  bool              // only sets Report.Contents, and never opens the archive
+	Reserve userfile.Reserve  // for temporary files
 
 	// Each channel in the files gets these schemas, even if its messages are stored already.
 	Schemas    []store.Schema
@@ -160,14 +162,17 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 	}
 	storeErr := im.finish(ctx)
 	im.report.Interrupted = errors.Is(readErr, context.Canceled)
-	if im.report.Interrupted {
-		return &im.report, cmp.Or(storeErr, readErr)
-	}
 	err := cmp.Or(readErr, storeErr, im.err)
+	if im.report.Interrupted {
+		err = cmp.Or(storeErr, readErr)
+	}
 	found := len(im.report.Sessions) + len(im.report.Contents)
 	isEmptyWithoutReason := err == nil && found == 0 && im.report.Faults == 0
 	if isEmptyWithoutReason && cfg.Session != nil {
 		im.report.faultf("", "--session %v: the files have no such session (have: %s)", *cfg.Session, im.report.sessionNames())
+	}
+	if !cfg.DryRun { // A dry run stores nothing that could be judged.
+		im.report.judge(err)
 	}
 	return &im.report, err
 }

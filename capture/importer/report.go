@@ -95,7 +95,7 @@ func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason
 // newReport returns a Report whose empty lists are [] in JSON.
 func newReport() Report {
 	return Report{
-		Verdict: store.WorstOf(nil), Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{},
+		Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{},
 		Notes: []string{}, kinds: map[string]noteKind{},
 	}
 }
@@ -169,7 +169,14 @@ func (r *Report) addVerdicts() {
 		r.Sessions[i].Verdict = summary.Verdict
 		r.Recordings = append(r.Recordings, summary)
 	}
+}
+
+// judge sets the verdict of an import that has ended with err. After an error, a part of the files was not read or not stored.
+func (r *Report) judge(err error) {
 	r.Verdict = store.Worst(store.WorstOf(r.Recordings), BestVerdict(r.FaultList, r.Unread))
+	if err != nil {
+		r.Verdict = store.Incomplete
+	}
 }
 
 // BestVerdict returns the best verdict that anything from some files can have, given the faults of the files, and what may be

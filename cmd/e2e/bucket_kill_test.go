@@ -81,7 +81,7 @@ func TestRepairOfABucketSurvivesAKill(t *testing.T) {
 func TestPruneOfABucketSurvivesAKill(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	args := []string{"prune", "--keep", "0s"}
+	args := []string{"prune", "--keep", "0s", "--yes"}
 	prepare := func(dir, _ string) { importRanges(t, dir, 1, 101, 101, 201) }
 	check := func(dir string) {
 		verdict(t, dir, 0) // A deletion is never a loss.

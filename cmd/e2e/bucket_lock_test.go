@@ -17,7 +17,7 @@ import (
 // prune deletes all that may be deleted.
 func prune(t *testing.T, dir string) retention.Report {
 	t.Helper()
-	return Decoded[retention.Report](t, Run(t, dir, 0, "prune", "--max-bytes", "0", "--json"))
+	return Decoded[retention.Report](t, Run(t, dir, 0, "prune", "--max-bytes", "0", "--yes", "--json"))
 }
 
 func TestBucketPruneDeletesVersionsAndKeepsLockedSegments(t *testing.T) {

@@ -231,7 +231,7 @@ func TestBucketIsNotNeededAfterARestore(t *testing.T) {
 	Run(t, node, 0, "import", "in.bin", "--session", "LATER")
 	Run(t, node, 0, "restore", "alone", "--from", "archive", "--from", plainURL)
 	for archive, want := range map[string]bool{"archive": false, "alone": true} {
-		if out := Run(t, node, 0, "prune", "--keep", "0s", "--archive", archive); strings.Contains(out, "LATER") != want {
+		if out := Run(t, node, 0, "prune", "--keep", "0s", "--yes", "--archive", archive); strings.Contains(out, "LATER") != want {
 			t.Errorf("%s: want a prune of what is not uploaded: %v, got\n%s", archive, want, out)
 		}
 	}

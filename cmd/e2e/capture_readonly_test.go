@@ -72,8 +72,8 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		{"capture", "--line", "127.0.0.1:0", "--until-end", "--set", "end_timeout=2s"},
 		{"import", input, "--session", "NEW", "--channel", "new"},
 		{"hold", "E2E", "--reason", "case"},
-		{"prune", "--keep", "0"},
-		{"prune", "--max-bytes", "1"},
+		{"prune", "--keep", "0", "--yes"},
+		{"prune", "--max-bytes", "1", "--yes"},
 		{"evidence", "sign", "--key", tsatest.NewKey(t)},
 	} {
 		p := Start(t, work, append(args, "--archive", archive)...)

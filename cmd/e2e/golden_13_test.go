@@ -51,7 +51,7 @@ func TestGoldenArchive13KeepsItsAdditions(t *testing.T) {
 func wantGoldenDateHold(t *testing.T, dir string) {
 	t.Helper()
 	Run(t, dir, 0, "import", "case.pcap", "--channel", "case", "--tz", "UTC")
-	Run(t, dir, 0, "prune", "--before", "2200-01-01")
+	Run(t, dir, 0, "prune", "--before", "2200-01-01", "--yes")
 	var kept []string
 	for _, file := range Glob(t, dir, "archive/recordings/*/*/*.sst") {
 		kept = append(kept, filepath.Base(filepath.Dir(file)))
@@ -120,7 +120,7 @@ func TestPruneEndsTheWaitOfGoldenLimits(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	golden13.Unpack(t, dir)
-	Run(t, dir, 0, "prune", "--max-bytes", "100")
+	Run(t, dir, 0, "prune", "--max-bytes", "100", "--yes")
 	if log := Run(t, dir, 0, "audit"); !regexp.MustCompile(` limits .* max_bytes 100 B\n`).MatchString(log) {
 		t.Errorf("the waiting limits are not in force:\n%s", log)
 	}

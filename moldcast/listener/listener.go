@@ -290,6 +290,8 @@ func (l *Listener) watch(now moldcast.Instant) error {
 	}
 	if others := l.otherSessions(); len(others) > 0 && l.session != nil {
 		return fmt.Errorf("%w for session %v on %v for %v; the lines have carried the other sessions %v", ErrTimeout, *l.session, l.Addr(), l.cfg.Timeout, others)
+	} else if len(others) > 0 {
+		return fmt.Errorf("%w on %v for %v, except the End of Session of %v; to fetch such a session, select it by its name", ErrTimeout, l.Addr(), l.cfg.Timeout, others)
 	}
 	return fmt.Errorf("%w on %v for %v (packets of other senders: %d)", ErrTimeout, l.Addr(), l.cfg.Timeout, l.receiver.Arbiter.Counters.WrongSession)
 }

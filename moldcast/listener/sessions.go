@@ -18,7 +18,8 @@ import (
 // Only a message on a line shows for certain which session is in use. So, unless Config.Session names one:
 //
 //	the first message                                      selects its session
-//	only one session sends heartbeats or ends              its messages are requested, and the first answer selects it
+//	a session has only repeated its End of Session          it is ignored, because it is yesterday's
+//	only one session sends heartbeats                      its messages are requested, and the first answer selects it
 //	several sessions do                                    nothing is requested, and the Listener waits for a message
 //	they all announce wanted messages, or have ended       Run fails with ErrAmbiguous
 //
@@ -46,6 +47,7 @@ type activity struct {
 	lastOutdated              moldcast.Instant // of a heartbeat or end that precedes messages that have arrived
 
 	hasEnded bool // Its newest packet is an End of Session.
+	wasAlive bool // It has had another packet than an End of Session.
 	isLogged bool
 }
 
@@ -75,6 +77,7 @@ func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	}
 	a.lastPacket = now
 	a.hasEnded = p.Kind == moldcast.End
+	a.wasAlive = a.wasAlive || !a.hasEnded
 	if p.Kind == moldcast.Data {
 		a.firstMessage = moldcast.MinNonZero(a.firstMessage, now)
 	}
@@ -119,7 +122,13 @@ func (l *Listener) isSelected(a *activity) bool { return l.session != nil && a.s
 func (l *Listener) mayChangeSession() bool { return !l.hasBegun && !l.isNamed }
 
 // wants reports whether a session is selected, or may still be.
-func (l *Listener) wants(s moldcast.Session) bool { return l.mayChangeSession() || *l.session == s }
+func (l *Listener) wants(s moldcast.Session) bool {
+	if !l.mayChangeSession() {
+		return *l.session == s
+	}
+	a := l.activityOf(s)
+	return a == nil || a.wasAlive
+}
 
 // lastPacket returns when a line last delivered a packet of a wanted session, or 0.
 func (l *Listener) lastPacket() (last moldcast.Instant) {
@@ -153,9 +162,14 @@ func (l *Listener) reviewSessions(now moldcast.Instant) error {
 
 func (l *Listener) logOtherSessions() {
 	for _, a := range l.sessions {
-		if l.take != nil && !l.isSelected(a) && a.packets > 1 && !a.isLogged {
+		switch {
+		case l.isSelected(a) || a.packets < 2 || a.isLogged:
+		case l.take != nil:
 			a.isLogged = true
 			l.cfg.Log.Warn("the lines carry more than one session", "session", l.session, "other", a.session)
+		case !l.isNamed && !a.wasAlive:
+			a.isLogged = true
+			l.cfg.Log.Warn("this session has ended already, so the listener waits for the next one; to fetch it, select it by its name", "session", a.session)
 		}
 	}
 }
@@ -166,7 +180,7 @@ func (l *Listener) chooseSession(now moldcast.Instant) error {
 	var candidates []*activity
 	for _, a := range l.sessions {
 		// A session stays a candidate during a silence, which may be an outage. Only a single packet is forgotten.
-		if a.packets > 1 || now.Sub(a.lastPacket) <= silence {
+		if a.wasAlive && (a.packets > 1 || now.Sub(a.lastPacket) <= silence) {
 			candidates = append(candidates, a)
 		}
 	}
@@ -233,6 +247,7 @@ func (l *Listener) findSuccessor(now moldcast.Instant) error {
 	for _, other := range l.sessions {
 		switch {
 		case other == own, other.packets < 2: // A single packet may be damaged.
+		case isGuess && !other.wasAlive: // That session is yesterday's.
 		case isGuess && other.firstMessage == 0 && other.announced > 1: // That session has messages too, so it may be the right one.
 			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now those of session %v arrive too; "+
 				"select one of them by its name", ErrAmbiguous, own.session, other.session))

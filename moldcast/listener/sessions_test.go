@@ -61,6 +61,12 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 	}{
 		{name: "messages of a new session follow", phases: []phase{morning, {tomorrow, 10, forever, data, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "DAY TOMORROW 100"},
+		{name: "yesterday's end is repeated before the open", phases: append([]phase{{yesterday, 0, 30, end, 501}, {day, 30, 40, data, 1}}, afternoon...),
+			want: "map[D:200]"},
+		{name: "the same, with requests from the beginning", cfg: Config{From: 1},
+			phases: append([]phase{{yesterday, 0, forever, end, 501}, {day, 30, 40, data, 1}}, afternoon...), want: "map[D:200]"},
+		{name: "only yesterday's end arrives", cfg: Config{Timeout: time.Minute}, phases: []phase{{yesterday, 0, forever, end, 501}},
+			want: "map[]", wantErr: ErrTimeout, names: "End"},
 		{name: "only its heartbeats follow", phases: []phase{morning, {tomorrow, 60, forever, beat, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
 		{name: "its heartbeats are 2 s apart", phases: slowSuccessor, want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},

@@ -71,7 +71,7 @@ func (d *day) outputs(cores int) (text string) {
 		// The samples fill several row groups.
 		for _, cfg := range []export.TableConfig{{What: export.Trades}, {What: export.Quotes}, {What: export.Book, Every: 30 * time.Millisecond}} {
 			sum := sha256.New()
-			cfg.File, cfg.Stdout, cfg.Format = "-", sum, format
+			cfg.File, cfg.Files.Stdout, cfg.Format = "-", sum, format
 			cfg.Range, cfg.AllowHoles = v.Extent(), true
 			part, _ := export.FromBooks(rec, cfg)
 			err := export.WriteTable(t.Context(), nil, part)

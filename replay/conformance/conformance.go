@@ -44,6 +44,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // ErrConfig is wrapped by the errors for a wrong Config.
@@ -72,6 +73,7 @@ type Config struct {
 	Heartbeat    time.Duration // default 1 s
 
 	Keep  string                         // the folder for the files of failures
+	Files userfile.Rules                 // for those files
 	Serve func(Service) (Servers, error) // opens the servers of a scenario
 
 	Began    func(*Report) // called before the first scenario; may be nil
@@ -166,7 +168,7 @@ func (s *suite) open() (err error) {
 	if err != nil {
 		return err
 	}
-	// A MinFree of one byte replaces the default reserve, so that the tapes can be stored on a nearly full disk.
+	// A MinFree of one byte replaces the default reserve, so that the tapes can be stored on a nearly full disk without a capture.
 	s.archive, err = store.OpenWriter(filepath.Join(s.dir, "tapes"), store.Options{Batch: true, MinFree: 1})
 	if err != nil {
 		return err

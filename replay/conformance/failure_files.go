@@ -87,11 +87,15 @@ func (r *run) writeFiles(dir string) error {
 	if output.anyFormat && output.want != nil { // The output was compared with that of a run without faults.
 		files[cleanFile] = output.want
 	}
+	rules := r.suite.Files.Forced()
+	if err := rules.Check(dir); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	for name, content := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
+		if err := rules.WriteFile(filepath.Join(dir, name), content); err != nil {
 			return err
 		}
 	}

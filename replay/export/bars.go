@@ -116,7 +116,7 @@ type bar struct {
 	open, high, low, close book.Price
 	count                  int64
 	volume                 uint64 // It stops at the largest number of the column.
-	fault                  string // why the order book of one of its trades may be wrong, or ""
+	fault                  string // why it may lack trades or have wrong ones, or ""
 
 	// These are for the vwap. They are doubles, so that they cannot overflow. At a stock exchange they hold whole numbers,
 	// and so are exact up to 2⁵³.
@@ -158,6 +158,7 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 	}
 	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, defaultBar)), firstPass: o, unfinished: x.table.bars}
 	x.onTrade = w.add
+	x.onAll = w.degradeAt
 	if err := x.readRange(ctx, rec); err != nil {
 		return err
 	}
@@ -229,6 +230,9 @@ func (w *barWriter) add(t *trade) {
 	case size == 0: // The trade is broken, or is itself an amendment.
 	case t.Price == book.NoPrice:
 		w.x.report.Unpriced++
+		if b := w.unfinished[barKey{w.startOf(t.at), t.Symbol}]; b != nil { // A later trade finds its book degraded.
+			w.degrade(b, t.fault)
+		}
 	default:
 		w.barOf(t).add(t, min(size, math.MaxInt64))
 	}
@@ -263,14 +267,31 @@ func (w *barWriter) barOf(t *trade) *bar {
 		w.unfinished[key] = b
 		w.x.report.Rows++ // It is counted now, because it may be written only with the next take.
 	}
-	if b.fault == "" {
-		b.fault = t.fault
-		w.x.countFault(t.fault)
-	}
+	w.degrade(b, t.fault)
 	if len(w.unfinished) == maxHeld {
 		w.x.table.err = fmt.Errorf("the times go back so far that %d bars are unfinished; choose a longer --every, or fewer symbols", maxHeld)
 	}
 	return b
+}
+
+func (w *barWriter) degrade(b *bar, fault string) {
+	if b.fault == "" {
+		b.fault = fault
+		w.x.countFault(fault)
+	}
+}
+
+// degradeAt degrades the bars that are running when a hole begins, because it may have had more of their trades.
+func (w *barWriter) degradeAt(m books.Message) {
+	if m.Hole == nil {
+		return
+	}
+	start := w.startOf(m.Time)
+	for k, b := range w.unfinished {
+		if k.start >= start {
+			w.degrade(b, fmt.Sprintf("the messages %v are lost", m.Hole.Range))
+		}
+	}
 }
 
 // writeBefore writes the bars that start before a time, sorted by time and symbol.
@@ -283,7 +304,7 @@ func (w *barWriter) writeBefore(start int64) {
 		delete(w.unfinished, k)
 		w.x.table.add(row{ // The order of the cells is that of columnsOf[Bars].
 			[]int64{k.start, priceCell(b.open), priceCell(b.high), priceCell(b.low), priceCell(b.close), int64(b.volume), doubleCell(b.vwap()), b.count},
-			[]string{k.symbol},
+			[]string{k.symbol, statusOf(b.fault)},
 		})
 	}
 }

@@ -76,10 +76,10 @@ func TestBarsLeaveOutWhatIsBrokenLater(t *testing.T) {
 		"10s P B 2 7 0.1", "25s P A 5 1 1", "26s lost", "30s B A 4", "31s B A 5", "32s B B 1",
 		"40s P B 1 3 3", // The break has concerned only the earlier trade.
 	)
-	const header = "time,symbol,open,high,low,close,volume,vwap,count "
+	const header = "time,symbol,open,high,low,close,volume,vwap,count,status "
 	cfg := export.TableConfig{What: export.Bars, Every: 10 * time.Second, Range: all, AllowHoles: true}
-	r := wantTable(t, rec, cfg, header+"00,A,5,7,4,4,50,6,3 10,B,0.1,0.1,0.1,0.1,7,0.1,1 40,B,3,3,3,3,3,3,1")
-	if r.Unpriced != 1 || r.Degraded != 1 || r.Holes != 1 {
+	r := wantTable(t, rec, cfg, header+"00,A,5,7,4,4,50,6,3,degraded 10,B,0.1,0.1,0.1,0.1,7,0.1,1,ok 40,B,3,3,3,3,3,3,1,degraded")
+	if r.Unpriced != 1 || r.Degraded != 2 || r.Holes != 1 {
 		t.Errorf("%+v", r)
 	}
 	cfg.AllowHoles = false
@@ -87,16 +87,16 @@ func TestBarsLeaveOutWhatIsBrokenLater(t *testing.T) {
 		t.Errorf("a hole in the range: %v", err)
 	}
 	cfg.From, cfg.To = at(3*time.Second), at(10*time.Second)
-	wantTable(t, rec, cfg, header+"03,A,7,7,4,4,40,6.25,2")
+	wantTable(t, rec, cfg, header+"03,A,7,7,4,4,40,6.25,2,degraded")
 	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: moldcast.Range{First: 1, Next: 10}, Symbols: []string{"B"}},
-		header+"00,B,0.1,0.1,0.1,0.1,7,0.1,1")
+		header+"00,B,0.1,0.1,0.1,0.1,7,0.1,1,ok")
 }
 
 func TestTheSumsOfABarDoNotOverflow(t *testing.T) {
 	huge := fmt.Sprint("1s Q A 1 ", uint64(math.MaxUint64), " 400000")
 	rec, all := recordLines(t, "1ns S", huge, huge, huge)
 	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: all},
-		"time,symbol,open,high,low,close,volume,vwap,count 00,A,400000,400000,400000,400000,9223372036854775807,400000,3")
+		"time,symbol,open,high,low,close,volume,vwap,count,status 00,A,400000,400000,400000,400000,9223372036854775807,400000,3,ok")
 }
 
 // brokenDay has enough trades for bars to be written on the way. Symbols share IDs, and a few times lie far back.
@@ -171,5 +171,22 @@ func correctedDay(t *testing.T) (*books.Recording, moldcast.Range) {
 
 func TestACorrectionChangesTheSizeOfACross(t *testing.T) {
 	rec, all := correctedDay(t)
-	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: all}, "time,symbol,open,high,low,close,volume,vwap,count 00,A,2,4,2,4,400,2.5,2")
+	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: all}, "time,symbol,open,high,low,close,volume,vwap,count,status 00,A,2,4,2,4,400,2.5,2,ok")
+}
+
+func TestTradesAndBarsSayWhetherTheirBooksAreDegraded(t *testing.T) {
+	rec, all := recordLines(t, "0s S A", "1s P A 1 10 5", "61s P A 2 10 5", "62s lost", "121s P A 3 10 5")
+	for what, want := range map[export.What]string{
+		export.Trades: "status ok ok degraded",
+		export.Bars:   "status ok degraded degraded", // The hole may have had more trades of the second minute.
+	} {
+		lines, _, err := exportCSV(t.Context(), rec, export.TableConfig{What: what, Range: all, AllowHoles: true})
+		check(t, err)
+		for i, line := range lines {
+			lines[i] = line[strings.LastIndexByte(line, ',')+1:]
+		}
+		if got := strings.Join(lines, " "); got != want {
+			t.Errorf("%s: got %s, want %s", what, got, want)
+		}
+	}
 }

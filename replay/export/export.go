@@ -15,12 +15,13 @@ import (
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // Config configures an export.
 type Config struct {
-	File   string    // It is compressed if the name ends in .gz or .zst.
-	Stdout io.Writer // the file "-"
+	File   string // It is compressed if the name ends in .gz or .zst.
+	Files  userfile.Rules
 	Format capfile.Format
 
 	AsMoldUDP64 bool // convert the packets of another feed in pcap and pcapng
@@ -82,7 +83,7 @@ type exporter struct {
 // Export writes the range. The file gets its name only when it is complete, so an
 // earlier file survives an error.
 func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
-	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
+	out, err := cfg.Files.CreateCompressed(cfg.File)
 	if err != nil {
 		return Report{}, err
 	}

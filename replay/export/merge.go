@@ -20,7 +20,7 @@ import (
 //
 // It runs an ordinary export for each span as a coroutine, which yields its datagrams instead of writing them.
 func Merge(ctx context.Context, spans []span.Span, cfg Config) ([]*Report, error) {
-	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
+	out, err := cfg.Files.CreateCompressed(cfg.File)
 	if err != nil {
 		return nil, err
 	}

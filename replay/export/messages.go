@@ -81,6 +81,9 @@ func (w *messageWriter) write(ctx context.Context, t *table) error {
 	if report.Rows == 0 && report.Undecoded > 0 {
 		return fmt.Errorf("none of the %d messages of this type can be decoded; `moldtape cat --type` prints their bytes", report.Undecoded)
 	}
+	if report.Undecoded > 0 && !cfg.AllowHoles {
+		return fmt.Errorf("messages of this type that cannot be decoded: %d; `moldtape cat` prints their bytes, and --allow-holes leaves them out", report.Undecoded)
+	}
 	if errors.Is(err, inspect.ErrIncomplete) { // It only says that there were holes, which noteHole has allowed.
 		return nil
 	}

@@ -35,7 +35,7 @@ var columnsOf = map[What][]column{
 	Trades: {
 		seqColumn, timeColumn, required("arrival", instant, 2), symbolColumn,
 		priceColumn("price", 3), required("size", signed, 4), required("id", unsigned, 5),
-		required("kind", word, 1), optional("aggressor", word, 2), optional("conditions", text, 3),
+		required("kind", word, 1), optional("aggressor", word, 2), optional("conditions", text, 3), required("status", word, 4),
 	},
 	Quotes: slices.Concat([]column{seqColumn, timeColumn, optional("arrival", instant, 2), symbolColumn}, sidesColumns),
 	Book:   slices.Concat([]column{seqColumn, timeColumn, symbolColumn, required("level", signed, 2)}, sidesColumns),
@@ -49,7 +49,7 @@ var columnsOf = map[What][]column{
 	Bars: {
 		required("time", instant, 0), symbolColumn,
 		required("open", double, 1), required("high", double, 2), required("low", double, 3), required("close", double, 4),
-		required("volume", signed, 5), required("vwap", double, 6), required("count", signed, 7),
+		required("volume", signed, 5), required("vwap", double, 6), required("count", signed, 7), required("status", word, 1),
 	},
 }
 
@@ -58,6 +58,14 @@ func priceColumn(name string, index int) column {
 	c := optional(name, double, index)
 	c.null = priceCell(book.NoPrice)
 	return c
+}
+
+// statusOf returns the status of a trade or a bar, which only says whether its book may be wrong.
+func statusOf(fault string) string {
+	if fault != "" {
+		return string(book.Degraded)
+	}
+	return string(book.OK)
 }
 
 func priceCell(p book.Price) int64 { return doubleCell(p.Dollars()) }
@@ -149,7 +157,7 @@ func (x *tableExporter) watchTrades(use func(*trade)) {
 func (x *tableExporter) writeTrade(t *trade) {
 	x.write(row{
 		[]int64{int64(t.Seq), t.Time.UnixNano(), int64(t.arrival), priceCell(t.Price), sizeCell(t.Size), int64(t.ID)},
-		[]string{t.Symbol, string(t.Kind), string(t.Aggressor), string(t.Conditions)},
+		[]string{t.Symbol, string(t.Kind), string(t.Aggressor), string(t.Conditions), statusOf(t.fault)},
 	}, t.fault)
 }
 

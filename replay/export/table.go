@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // This file turns the order books of a recording into the rows of a table, such as trades or quotes.
@@ -59,8 +60,8 @@ const (
 // TableConfig configures the rows of one recording. If a file has several recordings, their configurations differ only in
 // the schemas, ranges and days.
 type TableConfig struct {
-	File   string    // It is compressed if the name ends in .gz or .zst.
-	Stdout io.Writer // the file "-"
+	File   string // It is compressed if the name ends in .gz or .zst.
+	Files  userfile.Rules
 	Format capfile.Format
 
 	HasChannel      bool // the first column names the channel

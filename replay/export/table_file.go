@@ -78,7 +78,7 @@ type TablePart struct {
 // The progress is that of the books of each part, and may be nil.
 func WriteTable(ctx context.Context, progress func(done, total uint64), parts ...*TablePart) error {
 	first := parts[0]
-	out, err := capfile.CreateCompressed(first.Config.File, first.Config.Stdout)
+	out, err := first.Config.Files.CreateCompressed(first.Config.File)
 	if err != nil {
 		return err
 	}

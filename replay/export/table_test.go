@@ -26,6 +26,7 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 var t0 = moldcast.StampOf(time.Date(2020, 12, 22, 14, 30, 0, 0, time.UTC))
@@ -117,7 +118,7 @@ func writeTable(ctx context.Context, rec *books.Recording, cfg export.TableConfi
 // exportCSV returns the lines of a table. Its times lose the day, the hour and the minute of t0.
 func exportCSV(ctx context.Context, rec *books.Recording, cfg export.TableConfig) ([]string, export.TableReport, error) {
 	var out bytes.Buffer
-	cfg.File, cfg.Stdout, cfg.Format = "-", &out, export.CSV
+	cfg.File, cfg.Files.Stdout, cfg.Format = "-", &out, export.CSV
 	r, err := writeTable(ctx, rec, cfg)
 	return strings.Fields(strings.ReplaceAll(out.String(), "2020-12-22T14:30:", "")), r, err
 }
@@ -141,9 +142,9 @@ func TestTablesHaveTheirRows(t *testing.T) {
 		degraded uint64
 		want     string
 	}{
-		"trades": {export.TableConfig{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind,aggressor,conditions
-			6,01.500000001Z,01.500000002Z,A,11,40,7,regular,,
-			9,03.000000000Z,03.000000001Z,B,2,1,7,regular,,`},
+		"trades": {export.TableConfig{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind,aggressor,conditions,status
+			6,01.500000001Z,01.500000002Z,A,11,40,7,regular,,,ok
+			9,03.000000000Z,03.000000001Z,B,2,1,7,regular,,,degraded`},
 		"quotes": {export.TableConfig{What: export.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			2,00.500000000Z,00.500000001Z,A,10.5,100,,0,ok
 			4,01.100000000Z,01.100000001Z,A,10.5,100,11,300,ok
@@ -378,7 +379,7 @@ func BenchmarkExport(b *testing.B) {
 			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {
 				var rows uint64
 				for b.Loop() {
-					r, err := writeTable(b.Context(), rec, export.TableConfig{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
+					r, err := writeTable(b.Context(), rec, export.TableConfig{File: "-", Files: userfile.Rules{Stdout: io.Discard}, Format: format, What: what, Depth: 10, Range: all})
 					if check(b, err); r.Checks != (book.Checks{}) {
 						b.Fatalf("%+v", r)
 					}

@@ -4,6 +4,7 @@ package inspect
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -57,6 +58,29 @@ func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, fields.
 	}
 	protocol, calendar := s.detect(v.Feed(), schemas...)
 	return protocol, calendar, nil
+}
+
+// CheckDoubts returns an error if some messages may mix two takes, or may have a loss of unknown size. No output can show that
+// itself. It leaves out a possible restart within a hole among them, because the hole shows it.
+func CheckDoubts(v *store.View, seqs moldcast.Range) error {
+	for _, d := range verify.OfRange(v, seqs).Doubts {
+		part := d.Range.Intersect(seqs)
+		isAtEdge, hasHole := part.Len() < 2, moldcast.CountIn(v.Coverage(), part) < part.Len()
+		if !d.IsDiscontinuity() || !isAtEdge && !hasHole {
+			return fmt.Errorf("%v: the messages are in doubt: %s; `moldtape repair` may settle that, and --allow-holes accepts them", v.Ref(), d.Describe())
+		}
+	}
+	return nil
+}
+
+// CheckDamage returns an error if some messages are known to be damaged.
+func CheckDamage(v *store.View, seqs moldcast.Range) error {
+	for _, h := range v.Holes() {
+		if h.Reason == moldcast.Damaged && !h.Range.Intersect(seqs).Empty() {
+			return fmt.Errorf("%v: the messages %v are damaged; run `moldtape verify`; --allow-holes accepts the result without them", v.Ref(), h.Range)
+		}
+	}
+	return nil
 }
 
 // NoteDoubts warns the user, through notef, if the archive has a doubt about some messages, such as a possible restart of

@@ -68,7 +68,7 @@ func changedSinceBackup(t *testing.T) *Disk {
 	mirror(t, d, "/a", "/b")
 	a := d.Writer()
 	AddSegment(a, Day2, 1, 101)
-	Check(errors.Join(a.Release(Day1, "closed", "test"), a.Hold(Day2, "case 8", "test")))
+	Check(errors.Join(Release(a, Day1), a.Hold(Day2, store.Hold{Reason: "case 8", By: "test"})))
 	PruneOldest(a)
 	Must(snapshot.Put(Must(a.LoadOne(Day2, store.FilesOnly)), 7, strings.NewReader("state"), "test"))
 	Fill(Must(a.Record(Day1)), SampleEnd, SampleEnd+100)
@@ -134,7 +134,7 @@ func TestTheOriginalMayChangeAtAnyPoint(t *testing.T) {
 				AddSegment(a, Day2, 101, 201)
 				PruneOldest(a)
 				PruneOldest(a)
-				Check(errors.Join(a.Hold(Day1, "case 9", "test"), a.Close()))
+				Check(errors.Join(a.Hold(Day1, store.Hold{Reason: "case 9", By: "test"}), a.Close()))
 			}
 			operations++
 			return nil

@@ -31,7 +31,7 @@ func TestALargeArchiveLoadsOnlyWhatItsCopyLacks(t *testing.T) {
 	fileOf := func(channel int, name string) string { return plant.Ref(channel, 9).File(name) }
 	a := d.Writer()
 	PruneOldest(a)
-	Check(a.Hold(plant.Ref(1, 9), "case", "test"))
+	Check(a.Hold(plant.Ref(1, 9), store.Hold{Reason: "case"}))
 	AddSegment(a, plant.Ref(2, 9), 5, 6)
 	Check(a.Close())
 	copied := disk.Dir{FS: d.MemFS, Root: "/b"}

@@ -130,14 +130,14 @@ func (r *restoration) openTarget(root string) (err error) {
 	if err != nil {
 		return err
 	}
-	r.to.space = &spaceGuard{dir: dir, reserve: uint64(r.MinFree), advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
+	r.to.space = &disk.Guard{Dir: dir, Reserve: uint64(r.MinFree), Advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
 	others := []string{r.Beside}
 	for _, s := range r.directories() {
 		others = append(others, s.name)
 	}
 	for _, name := range others {
 		if other := (disk.Dir{FS: r.FS, Root: name}); !other.Missing(disk.AuditFile) {
-			r.to.space.reserve = max(r.to.space.reserve, newSpaceGuard(other, dir, r.MinFree).reserve)
+			r.to.space.Reserve = max(r.to.space.Reserve, guardOf(other, dir, r.MinFree).Reserve)
 		}
 	}
 	return nil
@@ -302,7 +302,7 @@ func (r *restoration) check(ctx context.Context, a *store.Archive) error {
 		r.report.Recordings++
 		// The View still counts messages that were pruned in the bucket, until it tries to read them.
 		r.report.Messages += count(without(v.Coverage(), r.recording(v.Ref()).stillDeleted()))
-		if v.Protection().Hold != nil {
+		if v.Protection().IsHeld() {
 			r.report.Holds++
 		}
 	}

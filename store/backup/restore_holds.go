@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -18,12 +19,17 @@ import (
 // A merge is the step of a restore in which the new archive (m.result) is open for changes, and m.log is its audit log. A source
 // is a backup or a bucket from which it is restored, and "theirs" is always of a source. A take is one recording of a session.
 
-// placeHolds gives the hold of a source's recording to each one that may have its messages.
+// placeHolds gives the holds of a source's recording to each one that may have its messages.
 func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
-	hold := theirs.Protection().Hold
-	if hold == nil {
-		return nil
+	for _, hold := range theirs.Protection().Holds {
+		if err := m.placeHold(ctx, hold, theirs); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (m merge) placeHold(ctx context.Context, hold store.Hold, theirs *store.View) error {
 	others := m.around(theirs, 0) // our recordings that may be of the same session, and overlap theirs in time (no margin)
 	// If the restored log has this hold, it decides for all recordings that it lists. Only the unlisted ones stay in others.
 	if m.hasLogged(hold, theirs.Ref()) {
@@ -34,33 +40,23 @@ func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	if len(views) == 0 && !m.hasLogged(hold, theirs.Ref()) {
 		m.addFault(theirs.Ref(), theirs.Ref().Dir(), moldcast.Range{}, fmt.Sprintf("%s has the hold %q on this recording, which is not restored; keep that copy", theirs.Archive().Dir(), hold.Reason))
 	}
-	return m.placeHold(hold, distinct(views))
-}
-
-// hasLogged reports whether the restored audit log has that hold on a recording.
-func (m merge) hasLogged(hold *store.Hold, ref store.Ref) bool {
-	isItsLine := func(e store.AuditEntry) bool {
-		return e.Event == history.AuditHold && e.Reason == hold.Reason && !e.Time.Before(hold.Time)
-	}
-	return slices.ContainsFunc(m.log.actions[ref.String()], isItsLine)
-}
-
-// placeHold places a hold on some recordings. It skips those for which the restored audit log has it, because that log may
-// also have its release.
-func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
-	for _, v := range views {
-		if m.hasLogged(hold, v.Ref()) {
+	for _, v := range distinct(views) {
+		if m.hasLogged(hold, v.Ref()) { // That log may also have its release.
 			continue
 		}
-		if other := v.Protection().Hold; other == nil {
-			if err := m.result.Hold(v.Ref(), hold.Reason, hold.By); err != nil {
-				return err
-			}
-		} else if other.Reason != hold.Reason { // A recording can have only one hold.
-			m.notef("%v has the hold %q, and a copy also has the hold %q; release it only when both have ended", v.Ref(), other.Reason, hold.Reason)
+		if err := m.result.Hold(v.Ref(), hold); err != nil && !errors.Is(err, store.ErrOnHold) {
+			return err
 		}
 	}
 	return nil
+}
+
+// hasLogged reports whether the restored audit log has that hold on a recording.
+func (m merge) hasLogged(hold store.Hold, ref store.Ref) bool {
+	isItsLine := func(e store.AuditEntry) bool {
+		return e.Event == history.AuditHold && hold.Is(e.Hold()) && !e.Time.Before(hold.Time)
+	}
+	return slices.ContainsFunc(m.log.actions[ref.String()], isItsLine)
 }
 
 // placeDateHolds copies the holds of whole dates that the restored audit log lacks. Those also cover what a repair adds later.

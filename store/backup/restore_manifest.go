@@ -27,21 +27,20 @@ func (r *restoration) directories() []*source {
 	return slices.DeleteFunc(r.ancestors(), (*source).isBucket)
 }
 
-// hold returns the hold in the audit log, or else one that only a backup's manifest has. If the log has the line that placed a
-// manifest's hold, and no hold now, then that hold was released.
-func (r *restoredRecording) hold() *store.Hold {
+// holds returns the holds in the audit log, and those that only a backup's manifest has. If the log has the line that placed a
+// manifest's hold, and lacks that hold now, then it was released.
+func (r *restoredRecording) holds() store.Holds {
 	name := r.ref.String()
-	if hold := r.log.Holds[name]; hold != nil {
-		return hold
-	}
+	holds := r.log.Holds[name]
 	for _, s := range r.directories() {
-		hold := s.sealedOf(r.ref).Hold
-		isItsLine := func(e store.AuditEntry) bool { return e.Event == history.AuditHold && e.Reason == hold.Reason }
-		if hold != nil && !slices.ContainsFunc(r.log.actions[name], isItsLine) {
-			return hold
+		for _, h := range s.sealedOf(r.ref).Holds {
+			isItsLine := func(e store.AuditEntry) bool { return e.Event == history.AuditHold && h.Is(e.Hold()) }
+			if !slices.ContainsFunc(r.log.actions[name], isItsLine) {
+				holds = holds.With(h)
+			}
 		}
 	}
-	return nil
+	return holds
 }
 
 // addSnapshots copies the snapshots that the log has not removed or replaced.

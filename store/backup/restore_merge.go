@@ -100,7 +100,7 @@ const (
 func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func(merge) error) error {
 	o, open := r.Options, bucket.Open
 	o.Batch = true
-	o.MinFree = int64(r.to.space.reserve)
+	o.MinFree = int64(r.to.space.Reserve)
 	if needsWriter {
 		open = bucket.OpenWriter
 	}

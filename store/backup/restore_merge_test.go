@@ -64,7 +64,7 @@ func twoHistories() *Disk {
 	addSegment(d, 1, 101)
 	Must(run(d, "/a", "/old"))
 	addSegment(d, 101, 201)
-	Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, "case 7", "test")) }))
+	Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"})) }))
 	Must(run(d, "/a", "/b"))
 	goBack(d)
 	return d
@@ -197,7 +197,7 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 			return Must(a.DateHolds())
 		}
 		a := Must(bucket.Open(held, bucket.Options{Options: d.Options}))
-		Check(retention.HoldDates(a, span.Selection{Days: []span.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
+		Must(retention.Hold(a, span.Selection{Days: []span.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
 		Check(errors.Join(a.Close(), upload(d, url, 0)))
 		restore(d, "/before", url)
 		for _, o := range server.Objects(s3test.Plain, ".log") {
@@ -211,7 +211,7 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 		Equal(t, held+": in the bucket", len(datesIn(url)), 1)
 
 		a = Must(bucket.Open(url, bucket.Options{Options: d.Options}))
-		Check(errors.Join(a.ReleaseDate(store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
+		Check(errors.Join(a.EndDateHold(store.DateHold{Date: "2001-02-03", Reason: "case 8"}, "closed", "test"), a.Close()))
 		Equal(t, held+": after a release", len(datesIn(url)), 0)
 	}
 }
@@ -222,12 +222,12 @@ func TestARunningCloneTakesNothingFromARestore(t *testing.T) {
 	for content, want := range map[store.Ref]int{Day1: 200, Day2: 300} {
 		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", want)
 		addSegment(d, 1, 101)
-		Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, "case 7", "test")) }))
+		Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"})) }))
 		Must(run(d, "/a", "/b"))
 		clone := d.Crash(100)
 		addSegment(d, 101, 201)
 		Check(errors.Join(upload(d, url, 0), d.RemoveAll("/a")))
-		Check(record(clone, func(a *store.Archive) { Check(a.Release(Day1, "a clone", "test")) }))
+		Check(record(clone, func(a *store.Archive) { Check(Release(a, Day1)) }))
 		pruneAll(clone, "/a")
 		addAs(clone, Day1, content, 101)
 		Check(upload(clone, url, 0))
@@ -272,5 +272,5 @@ func TestTheRestOfAnotherHistoryLeavesTheReserve(t *testing.T) {
 	d.Options.MinFree = reserve
 	d.Options.FS = sizedFS{d.Options.FS, bytesBelow(d, "/") + 2*reserve + bytesBelow(d, "/b")*3/4}
 	_, err := restoreWith(d, RestoreOptions{Repairer: failingRepairer{}}, "/r", "/a", "/b")
-	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "cannot be added: the disk is full: the copy in /r would leave"), true)
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "cannot be added: the disk is full: more data in /r would leave"), true)
 }

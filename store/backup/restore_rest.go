@@ -34,7 +34,8 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 	if len(rest) == 0 {
 		return nil
 	}
-	if err := m.to.space.claimAfresh(bytesOf(x.theirs, rest)); err != nil { // The disk must have room for the copy.
+	m.to.space.Allow(0)                                               // The guard has not counted what the repairs have written.
+	if err := m.to.space.Claim(bytesOf(x.theirs, rest)); err != nil { // The disk must have room for the copy.
 		return err
 	}
 	w, err := m.result.RecordNew(x.theirs.Ref().Channel, x.theirs.Ref().Session)

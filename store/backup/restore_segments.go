@@ -53,7 +53,7 @@ func rangesOf(s *segment.Info) (ranges []moldcast.Range) {
 // addFiles restores the segments and snapshots. That includes the segments of an ancestor that the audit log lacks, because
 // the last upload of the log may have failed.
 func (r *restoredRecording) addFiles(ctx context.Context) error {
-	r.manifest.Hold = r.hold()
+	r.manifest.Holds = r.holds()
 	known := map[uint64]*segment.Info{}
 	// The ancestors are the sources whose audit logs the restored one continues. The newest comes last here, and wins.
 	for _, s := range slices.Backward(r.ancestors()) {
@@ -132,7 +132,7 @@ func (x *foundSegment) describe(c segmentCopy, isConfirmed bool) {
 
 // isOnlyForBucket reports whether keep_local would remove the local file at once.
 func (r *restoredRecording) isOnlyForBucket(x foundSegment) bool {
-	return r.KeepLocal != 0 && r.now.Sub(x.info.Sealed) >= r.KeepLocal && r.manifest.Hold == nil
+	return r.KeepLocal != 0 && r.now.Sub(x.info.Sealed) >= r.KeepLocal && len(r.manifest.Holds) == 0
 }
 
 func (r *restoredRecording) addSegment(ctx context.Context, x foundSegment) error {

@@ -248,7 +248,7 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 			backUpWhileRecording(d)
 			Fill(first, 151, 201)
 			Fill(second, 51, 91)
-			Check(errors.Join(first.Close(), second.Close(), a.Seal(Ctx, nil), a.Hold(Day1, "case 7", "test")))
+			Check(errors.Join(first.Close(), second.Close(), a.Seal(Ctx, nil), a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"})))
 		}))
 		var count atomic.Int64
 		server.Intercept(func(r s3test.Request) s3test.Fate {
@@ -396,7 +396,8 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, Day1, 1)
 		Check(record(d, func(a *store.Archive) {
 			date := span.Selection{Days: []span.Day{{Date: "2001-02-03"}}}
-			Check(errors.Join(a.Hold(Day1, "case 7", "test"), retention.HoldDates(a, date, "case 8", "test")))
+			Check(errors.Join(a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}), a.Hold(Day1, store.Hold{Reason: "case 9"})))
+			Must(retention.Hold(a, date, "case 8", "test"))
 		}))
 		Must(run(d, "/a", "/b"))
 		Check(d.RemoveAll("/a"))
@@ -420,7 +421,7 @@ func TestARestoreHasTheRepairsAndHoldsOfTheBucket(t *testing.T) {
 	addSegment(d, 201, 301)
 	Check(upload(d, bucketURL, 0))
 	b := Must(bucket.Open(bucketURL, bucket.Options{}))
-	Check(errors.Join(b.Hold(Day1, "case 7", "test"), b.Close()))
+	Check(errors.Join(b.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}), b.Close()))
 	repairBucket()
 	for i, url := range []string{bucketURL, bucketURL + "/" + Must(d.Reader().ID())} {
 		r := restore(d, fmt.Sprint("/r", i), url)

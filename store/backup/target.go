@@ -30,7 +30,7 @@ const stageDir = disk.IncomingDir + disk.TempSuffix
 type target struct {
 	dir   disk.Dir
 	lock  *disk.Lock
-	space *spaceGuard
+	space *disk.Guard
 
 	journals map[uint64][]journal.SlotRun // the journals that the copy had before, by number: what each has of each recording
 
@@ -45,7 +45,7 @@ func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.space = newSpaceGuard(from, t.dir, minFree)
+	t.space = guardOf(from, t.dir, minFree)
 	t.lock, err = t.dir.TryLock(stageDir)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; only one backup can write there at a time", root, err)
@@ -55,6 +55,17 @@ func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
 		return nil, err
 	}
 	return t, nil
+}
+
+// guardOf returns the guard for a copy of from in to. If both are on one disk, it leaves twice the reserve, also while no capture
+// runs. A capture stops at its reserve, and must be able to go on until the failed backup has given its space back.
+func guardOf(from, to disk.Dir, minFree int64) *disk.Guard {
+	g := &disk.Guard{Dir: to, Advice: "make room there, or name a larger disk"}
+	if space := from.Space(uint64(minFree)); space != nil && to.SharesDisk(from) {
+		g.Reserve = 2 * space.ReserveBytes
+		g.Advice = "that is the disk of the archive, so check that the other disk is mounted"
+	}
+	return g
 }
 
 // create gives a new root the permissions of the original, so that no other user can read the copy.
@@ -166,7 +177,10 @@ func (t *target) write(ctx context.Context, name string, c content) error {
 		return err
 	}
 	written := sha256.New()
-	err := c(func(r io.Reader) error { return t.dir.WriteFile(staged(name), io.TeeReader(t.space.limit(r), written)) })
+	t.space.Allow(0) // Each file begins with a measurement, because small files take more space than their bytes.
+	err := c(func(r io.Reader) error {
+		return t.dir.WriteFile(staged(name), io.TeeReader(r, io.MultiWriter(t.space, written)))
+	})
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestNewVersionIDsAreNoDamage(t *testing.T) {
 	a := openURL(t, "/a", n.options())
 	Equal(t, "messages", ReadAll(t, Must(a.LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, 101)})
 	Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, nil)
-	Check(a.Hold(Day1, "case", "test"))
+	Check(a.Hold(Day1, store.Hold{Reason: "case", By: "test"}))
 	Check(Upload(Ctx, a, nil))
 	object := s3.Object{Key: copied.Objects(s3test.Locked, ".sst")[0].Key}
 	Equal(t, "lock", Must(Must(clientOf(a).bucket(url)).Stat(Ctx, object)).Locked, "legal hold")

@@ -31,7 +31,7 @@ type auditLogs struct {
 	copies  []logObject            // the extra copies of the pieces that have a hold
 	entries []store.AuditEntry     // in order of time
 	notes   []store.Fault          // about holds that only a copy has
-	holds   history.Holds          // by the directory in which one node has uploaded one recording
+	holds   history.HoldsByName    // by the directory in which one node has uploaded one recording
 	held    map[store.Ref][]string // the directories on hold, by channel and session
 	settled inventory.Settled      // the faults that any node has repaired or accepted
 	pruned  map[string]bool        // the keys of the segments that a prune of the bucket has logged
@@ -43,7 +43,7 @@ func (c *backend) readAudit(l listing) error {
 	if slices.Equal(objects, c.logs.objects) {
 		return nil
 	}
-	logs := auditLogs{objects: objects, nodes: map[string]*nodeLog{}, holds: history.Holds{}, settled: inventory.Settled{}, pruned: map[string]bool{}}
+	logs := auditLogs{objects: objects, nodes: map[string]*nodeLog{}, settled: inventory.Settled{}, pruned: map[string]bool{}}
 	pieces := map[string][]logObject{}
 	for _, s := range objects {
 		if s.isCopy {
@@ -73,7 +73,7 @@ func (c *backend) readAudit(l listing) error {
 		return err
 	}
 	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
-	applyHolds(logs.holds, entries)
+	logs.holds = holdsByDir(entries)
 	logs.held = heldByName(logs.holds)
 	c.logs = logs
 	return nil
@@ -198,7 +198,7 @@ func (c *backend) Write(e *store.AuditEntry, v *store.View, line *history.Entry)
 		return c.audit(*e)
 	case line.Found != nil:
 		return c.storeFindings(v, line.Found)
-	case line.Hold != nil || line.Released:
+	case line.Hold != nil || line.HoldEnded != nil || line.Released:
 		return c.setHold(v, *e)
 	}
 	return store.ErrInBucket

@@ -408,7 +408,7 @@ func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
 		a := openURL(t, n.url, Options{})
 		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		Equal(t, what+": messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 301)})
-		Equal(t, what+": the hold is its own", v.Protection().Hold != nil && !v.Protection().Borrowed, true)
+		Equal(t, what+": the hold is its own", v.Protection().IsHeld() && !v.Protection().Borrowed, true)
 		Equal(t, what+": verdict", verified(t, n.url).Verdict, want)
 		forget(s)
 	}

@@ -58,7 +58,7 @@ func uploadTwoSites(t *testing.T) {
 	for _, a := range []*store.Archive{one, two} {
 		Check(errors.Join(a.Seal(Ctx, nil), Upload(Ctx, a, nil)))
 	}
-	Check(errors.Join(one.Hold(Named("a", "A7"), "case 17", "me"), Upload(Ctx, one, nil)))
+	Check(errors.Join(one.Hold(Named("a", "A7"), store.Hold{Reason: "case 17"}), Upload(Ctx, one, nil)))
 }
 
 // sealsRead returns the recordings whose seals were requested since the last call.

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -24,47 +23,45 @@ import (
 // kept.
 //
 // The backend shows a bucket as one archive. It joins the parts that have the same messages into a take, and shows each take as
-// one View (c.shown). From the audit logs it keeps the hold of each directory (c.logs.holds), and the directories on hold for each
+// one View (c.shown). From the audit logs it keeps the holds of each directory (c.logs.holds), and the directories on hold for each
 // session name (c.logs.held). refreshNow lists the bucket again, which updates all of these.
 
-// applyHolds fills holds from the logs of all nodes. For each directory, the latest hold or release counts.
-func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {
-	latest, onBucket := lastHolds{}, lastHolds{} // of both origins, and only of commands on the bucket
+// holdsByDir returns the holds of each directory, from the logs of all nodes. Within the log of a node, the order counts and
+// not the clock. A node does not know a hold on the bucket, so it cannot end one. But a release on the bucket also ends the
+// earlier holds of the nodes.
+func holdsByDir(logs map[string][]store.AuditEntry) history.HoldsByName {
+	holds, onBucket := history.HoldsByName{}, history.HoldsByName{}
+	var commands []store.AuditEntry // made on the bucket
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
 		for _, e := range logs[node] {
+			if e.Session == "" || !e.Event.IsDecision() {
+				continue
+			}
+			if e.File != "" {
+				commands = append(commands, e)
+				continue
+			}
 			ref, _ := store.ParseRef(e.Session)
 			dir := partDir(node, ref)
-			latest.add(cmp.Or(e.File, dir), node, e)
-			onBucket.add(e.File, node, e) // A node's own entry has no File, so it lands under "", which is never looked up.
+			if e.Event == history.AuditHold { // A hold that is placed again counts from its later time.
+				holds.End(dir, e.Hold().Is)
+			}
+			holds.Apply(dir, e)
 		}
 	}
-	for dir, last := range latest {
-		if onBucket[dir].entry.Event == history.AuditHold { // A node does not know a hold on the bucket, so the node's release cannot end it.
-			last = onBucket[dir]
-		}
-		holds.Apply(dir, last.entry)
+	slices.SortStableFunc(commands, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
+	for _, e := range commands {
+		onBucket.Apply(e.File, e)
+		holds.End(e.File, func(h store.Hold) bool { return e.Releases(h) && !e.Time.Before(h.Time) })
 	}
-}
-
-// lastHolds has the last hold or release for the directory of each part.
-type lastHolds map[string]loggedEntry
-
-type loggedEntry struct {
-	entry store.AuditEntry
-	node  string // whose log has it
-}
-
-func (l lastHolds) add(dir, node string, e store.AuditEntry) {
-	changesHold := e.Event == history.AuditHold || e.Event == history.AuditRelease
-	// Within one log, the order counts and not the clock.
-	isLater := l[dir].node == node || !e.Time.Before(l[dir].entry.Time)
-	if changesHold && isLater {
-		l[dir] = loggedEntry{e, node}
+	for dir, more := range onBucket {
+		holds[dir] = holds[dir].With(more...)
 	}
+	return holds
 }
 
 // heldByName returns the directories on hold for each channel and session, by nameOf.
-func heldByName(holds history.Holds) map[store.Ref][]string {
+func heldByName(holds history.HoldsByName) map[store.Ref][]string {
 	held := map[store.Ref][]string{}
 	for _, dir := range slices.Sorted(maps.Keys(holds)) {
 		_, name, _ := strings.Cut(dir, "/")
@@ -74,13 +71,13 @@ func heldByName(holds history.Holds) map[store.Ref][]string {
 	return held
 }
 
-// holdOf returns the hold of one of the parts of a recording, or else a hold that the recording borrows.
-func (c *backend) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bool) {
-	if own := c.firstHold(dirsOf(t.parts)); own != nil {
+// holdsOf returns the holds of the parts of a recording, or else those that the recording borrows.
+func (c *backend) holdsOf(ref store.Ref, t take) (holds store.Holds, areBorrowed bool) {
+	if own := c.holdsOfDirs(dirsOf(t.parts)); own != nil {
 		return own, false
 	}
-	hold = c.firstHold(c.lenders(ref, t))
-	return hold, hold != nil
+	holds = c.holdsOfDirs(c.lenders(ref, t))
+	return holds, holds != nil
 }
 
 // lenders returns the directories on hold that may have the messages of a recording: all with its session name that are not
@@ -98,11 +95,11 @@ func (c *backend) lenders(ref store.Ref, t take) []string {
 	return slices.DeleteFunc(slices.Compact(dirs), func(dir string) bool { return slices.Contains(t.differsFrom, dir) })
 }
 
-func (c *backend) firstHold(dirs []string) (hold *store.Hold) {
+func (c *backend) holdsOfDirs(dirs []string) (holds store.Holds) {
 	for _, dir := range dirs {
-		hold = cmp.Or(hold, c.logs.holds[dir])
+		holds = holds.With(c.logs.holds[dir]...)
 	}
-	return hold
+	return holds
 }
 
 // nameOf returns the channel and the session without the take, which is the number that tells recordings of one session apart.
@@ -131,8 +128,8 @@ func (c *backend) readNewHolds(ctx context.Context) error {
 	return c.refreshNow()
 }
 
-// setHold places or releases a hold on each node's part of a recording. A release ends only
-// the hold that the recording shows: its own one, or else the borrowed ones.
+// setHold places or ends a hold on each node's part of a recording. A release ends only
+// a hold that the recording shows: one of its own, or else a borrowed one.
 func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	on := e.Event == history.AuditHold
 	dirs := dirsOf(c.partsOf(v))
@@ -148,7 +145,8 @@ func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 		objects = append(objects, heldObjects(*f.Upload)...)
 	}
 	// The object store's own legal hold is changed before the audit log, so that the command can be repeated after an error.
-	if err := c.bucket.SetLegalHold(c.client.ctx, on, objects...); err != nil {
+	staysHeld := e.Event != history.AuditRelease
+	if err := c.bucket.SetLegalHold(c.client.ctx, staysHeld, objects...); err != nil {
 		return err
 	}
 	for _, dir := range dirs {
@@ -160,7 +158,7 @@ func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	if err := c.refreshNow(); err != nil {
 		return err
 	}
-	return c.checkEffect(v, e.Event, dirs)
+	return c.checkEffect(v, e, dirs)
 }
 
 // unshownLenders returns the lenders that a release of v should end. A lender without a visible segment has no name of its own,
@@ -179,16 +177,13 @@ func (c *backend) unshownLenders(v *store.View) ([]string, error) {
 }
 
 // checkEffect fails unless a hold or a release of dirs has had its effect on a recording.
-func (c *backend) checkEffect(v *store.View, event history.AuditEvent, dirs []string) error {
+func (c *backend) checkEffect(v *store.View, e store.AuditEntry, dirs []string) error {
 	c.mu.Lock()
-	isOn := c.firstHold(dirs) != nil
+	holds := c.holdsOfDirs(dirs)
 	c.mu.Unlock()
-	if isOn != (event == history.AuditHold) {
-		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.Ref(), event)
-	}
-	if other := v.Protection().Hold; !isOn && other != nil {
-		return fmt.Errorf("%v is released, but the hold %q of another node's recording still protects it, because that may have the same messages; "+
-			"repeat the command if that hold should end too", v.Ref(), other.Reason)
+	isLost := e.Event == history.AuditHold && !holds.Has(e.Hold())
+	if isLost || slices.ContainsFunc(holds, e.Releases) {
+		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.Ref(), e.Event)
 	}
 	return nil
 }

@@ -11,14 +11,18 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/span"
@@ -29,7 +33,7 @@ import (
 func (n *node) hold(ref store.Ref) error {
 	a := Must(Open("/a", n.options()))
 	defer a.Close()
-	if err := a.Hold(ref, "case 17", "me"); err != nil {
+	if err := a.Hold(ref, store.Hold{Reason: "case 17", By: "me"}); err != nil {
 		return err
 	}
 	return UploadHold(Ctx, InMemory(a, ref))
@@ -42,7 +46,8 @@ func holdDate(url string) error {
 	a := Must(Open("/a", other.options()))
 	defer a.Close()
 	date := span.Selection{Days: []span.Day{{Date: Stamp(1).Time().UTC().Format(time.DateOnly)}}}
-	return errors.Join(retention.HoldDates(a, date, "case 17", "me"), UploadLog(Ctx, a))
+	_, err := retention.Hold(a, date, "case 17", "me")
+	return errors.Join(err, UploadLog(Ctx, a))
 }
 
 // log adds lines to the audit log, and does not upload them.
@@ -125,7 +130,7 @@ func TestAHoldReachesTheBucketOrFails(t *testing.T) {
 
 			// The advice of the command always works, and the log in the bucket is unbroken.
 			if err != nil {
-				Check(openURL(t, url, Options{}).Hold(Day1, "case 17", "me"))
+				Check(openURL(t, url, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"}))
 				Equal(t, "held on the bucket", isHeld(t, url), true)
 			}
 		})
@@ -171,7 +176,7 @@ func TestAReplacedViewIsNotPruned(t *testing.T) {
 	Check(errors.Join(second.hold(Day1), a.Backend().(*backend).refreshNow()))
 	Equal(t, "replaced", InMemory(a, Day1) != old, true)
 	Equal(t, "kept", old.Protection().Damaged != nil, true)
-	Equal(t, "the new one is held", InMemory(a, Day1).Protection().Hold != nil, true)
+	Equal(t, "the new one is held", InMemory(a, Day1).Protection().IsHeld(), true)
 }
 
 // Another node's part may hold the same messages, although nothing joins it with ours.
@@ -190,7 +195,7 @@ func TestAHoldWithoutAShownPartProtectsAllTakesOfItsName(t *testing.T) {
 		prepare(ours)
 		Check(errors.Join(newNode(url).upload(1, 101), ours.hold(Day1)))
 		Equal(t, name+": held", isHeld(t, url), true)
-		Check(openURL(t, url, Options{}).Release(Day1, "closed", "me"))
+		Check(Release(openURL(t, url, Options{}), Day1))
 		Equal(t, name+": held after the release", isHeld(t, url), false)
 	}
 }
@@ -204,17 +209,17 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 	Check(errors.Join(a.Close(), newNode(plainURL).upload(1, 101), late.hold(Day1)))
 
 	shown := openURL(t, plainURL, Options{})
-	Check(shown.Hold(Day1, "case 18", "me"))
-	WantError(t, shown.Hold(Day1, "case 18", "me"), store.ErrOnHold)
-	err := shown.Release(Day1, "closed", "me")
-	Equal(t, "the release names the other hold", strings.Contains(fmt.Sprint(err), "case 17"), true)
-	Check(shown.Hold(Day1, "case 19", "me"))
+	Check(shown.Hold(Day1, store.Hold{Reason: "case 18", By: "me"}))
+	WantError(t, shown.Hold(Day1, store.Hold{Reason: "case 18", By: "me"}), store.ErrOnHold)
+	Check(Release(shown, Day1))
+	Equal(t, "what still protects it", InMemory(shown, Day1).Info().Hold.Reason, "case 17")
+	Check(shown.Hold(Day1, store.Hold{Reason: "case 19", By: "me"}))
 
 	a = Must(OpenWriter("/a", late.options()))
 	Check(errors.Join(a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
 	var reasons []string
 	for _, v := range openURL(t, plainURL, Options{}).Resident().Views() {
-		reasons = append(reasons, cmp.Or(v.Protection().Hold, new(store.Hold)).Reason)
+		reasons = append(reasons, cmp.Or(v.Info().Hold, new(store.Hold)).Reason)
 	}
 	slices.Sort(reasons)
 	Equal(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
@@ -239,9 +244,9 @@ func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
 		a := openURL(t, url, Options{})
 		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.LoadOne(second, store.FilesOnly))).Ranges(), []moldcast.Range{Between(151, 301)})
 
-		Equal(t, name+": its release fails", a.Release(second, "closed", "me") != nil, true)
-		Check(a.Release(Day1, "closed", "me"))
-		Equal(t, name+": on hold after the release of the first", Must(a.LoadOne(second, store.FilesOnly)).Protection().Hold != nil, false)
+		Equal(t, name+": its release fails", Release(a, second) != nil, true)
+		Check(Release(a, Day1))
+		Equal(t, name+": on hold after the release of the first", Must(a.LoadOne(second, store.FilesOnly)).Protection().IsHeld(), false)
 	}
 }
 
@@ -261,9 +266,9 @@ func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
 func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
 	startBucket(t)
 	n := newNode(plainURL)
-	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 18", "me"), n.hold(Day1)))
+	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, store.Hold{Reason: "case 18", By: "me"}), n.hold(Day1)))
 	a := openURL(t, "/a", n.options())
-	Check(a.Release(Day1, "closed", "me"))
+	Check(Release(a, Day1))
 	Equal(t, "the error names the hold", strings.Contains(fmt.Sprint(UploadHold(Ctx, InMemory(a, Day1))), "case 18"), true)
 }
 
@@ -284,9 +289,11 @@ func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
 func TestARunningPruneSeesANewHold(t *testing.T) {
 	s := startBucket(t)
 	for prefix, hold := range map[string]func(*node) error{
-		"node":   func(n *node) error { return n.hold(Day1) },
-		"bucket": func(n *node) error { return openURL(t, n.url, Options{}).Hold(Day1, "case 17", "me") },
-		"date":   func(n *node) error { return holdDate(n.url) },
+		"node": func(n *node) error { return n.hold(Day1) },
+		"bucket": func(n *node) error {
+			return openURL(t, n.url, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"})
+		},
+		"date": func(n *node) error { return holdDate(n.url) },
 		"copy": func(n *node) error {
 			err := n.hold(Day1)
 			for _, o := range s.Objects(s3test.Plain, ".log") {
@@ -331,7 +338,7 @@ var holdHistories = map[string]func(*testing.T, *node){
 	"in the middle of a piece": func(_ *testing.T, n *node) {
 		n.log(1)
 		a := n.Reader()
-		Check(errors.Join(a.Hold(Day1, "case 17", "me"), a.Close()))
+		Check(errors.Join(a.Hold(Day1, store.Hold{Reason: "case 17", By: "me"}), a.Close()))
 		n.log(1)
 		Check(n.upload(0, 0))
 	},
@@ -343,11 +350,11 @@ var holdHistories = map[string]func(*testing.T, *node){
 	"after a release": func(_ *testing.T, n *node) {
 		Check(n.hold(Day1))
 		a := n.Reader()
-		Check(errors.Join(a.Release(Day1, "closed", "me"), a.Close()))
+		Check(errors.Join(Release(a, Day1), a.Close()))
 		Check(errors.Join(n.upload(0, 0), n.hold(Day1)))
 	},
 	"on the bucket": func(t *testing.T, n *node) {
-		Check(openURL(t, n.url, Options{}).Hold(Day1, "case 17", "me"))
+		Check(openURL(t, n.url, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"}))
 	},
 }
 
@@ -390,7 +397,7 @@ func TestDeletedObjectsEndNoHold(t *testing.T) {
 			}
 			what := fmt.Sprintf("a hold %s, without %v", name, keys)
 			a := openURL(t, n.url, Options{})
-			Equal(t, what+": shown", InMemory(a, Day1).Protection().Hold != nil || hasBreak(a), true)
+			Equal(t, what+": shown", InMemory(a, Day1).Protection().IsHeld() || hasBreak(a), true)
 			_ = prune(n.url, Options{}) // It may refuse to run.
 			wantInBucket(t, n.url, Between(1, 101))
 			for key, content := range deleted {
@@ -417,15 +424,15 @@ func removePieceWithHold(s *s3test.Server) {
 func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	s := startBucket(t)
 	n := newNode(plainURL)
-	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me")))
+	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"})))
 	removePieceWithHold(s)
 
 	a := openURL(t, plainURL, Options{})
-	Equal(t, "the reason", InMemory(a, Day1).Protection().Hold.Reason, "case 17")
+	Equal(t, "the reason", InMemory(a, Day1).Info().Hold.Reason, "case 17")
 	report := Must(verify.Run(Ctx, a, nil, nil))
 	Equal(t, "faults", len(report.Faults), 0)
 	Equal(t, "notes", len(report.Notes), 1)
-	Check(a.Release(Day1, "closed", "me"))
+	Check(Release(a, Day1))
 	Equal(t, "held", isHeld(t, plainURL), false)
 }
 
@@ -499,9 +506,10 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 	holder, other := uploadingNode(t, plainURL), uploadingNode(t, plainURL)
 	AddSegment(holder, Day1, 1, 101)
 	day := Must(span.Select(holder, span.Request{Names: []string{"today"}, Now: Stamp(1).Time(), WithCopies: true, WithVoid: true}))
-	Check(errors.Join(retention.HoldDates(holder, day, "case 17", "me"), Upload(Ctx, holder, nil)))
+	Must(retention.Hold(holder, day, "case 17", "me"))
+	Check(Upload(Ctx, holder, nil))
 	AddSegment(other, Day2, 1, 101)
-	Check(errors.Join(other.ReleaseDate(Must(holder.DateHolds())[0], "not ours", "me"), Upload(Ctx, other, nil)))
+	Check(errors.Join(other.EndDateHold(Must(holder.DateHolds())[0], "not ours", "me"), Upload(Ctx, other, nil)))
 	prune := func() int {
 		return Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, false, "me")).Removed
 	}
@@ -509,8 +517,68 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 
 	all := openURL(t, plainURL, Options{})
 	day = Must(span.Select(all, span.Request{Names: []string{"today"}, Now: Stamp(1).Time(), WithCopies: true, WithVoid: true}))
-	Must(retention.ReleaseDates(all, day, "closed", "me"))
-	retention.ReleaseDay(all, day, "closed", "me")
+	Must(retention.Release(all, day, "closed", "me"))
 	Equal(t, "removed after the release", prune(), 2)
 	Equal(t, "held dates", len(Must(all.DateHolds())), 0)
+}
+
+func TestHoldsStandAloneInABucket(t *testing.T) {
+	startBucketInMemory(t)
+	n := uploadingNode(t, plainURL)
+	AddSegment(n, Day1, 1, 101)
+	first, second := store.Hold{Reason: "case 1"}, store.Hold{Reason: "case 2"}
+	Check(errors.Join(n.Hold(Day1, first), n.Hold(Day1, second), n.EndHold(Day1, first, "closed", "me"), Upload(Ctx, n, nil)))
+	all := openURL(t, plainURL, Options{})
+	shown := func() string { return InMemory(all, Day1).Protection().Holds.Describe("") }
+	Equal(t, "after a release on the node", shown(), `"case 2"`)
+	Check(errors.Join(all.Hold(Day1, first), all.EndHold(Day1, second, "closed", "me")))
+	Equal(t, "after a release on the bucket", shown(), `"case 1"`)
+	Equal(t, "kept", isHeld(t, plainURL), true)
+}
+
+type fullFS struct{ vfs.FS }
+
+func (fullFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{TotalBytes: 20e6, AvailBytes: 1e6}, nil
+}
+
+// Only the bucket has the beginning of the recording after the held date, which tells whether the hold covers it.
+func TestAFullDiskDoesNotWaitForTheBucket(t *testing.T) {
+	s := startBucketInMemory(t)
+	const day = 24 * 3600 * 1000 // messages
+	next, later := Named("itch", "NEXT"), Named("itch", "LATER")
+	n := newNode(plainURL)
+	add := func(ref store.Ref, first Seq) {
+		a := Must(OpenWriter("/a", n.options()))
+		AddSegment(a, ref, first, first+100)
+		Check(errors.Join(Upload(Ctx, a, nil), a.Close()))
+	}
+	n.keepLocal = time.Nanosecond
+	add(next, day)
+	n.keepLocal = 0
+	add(Day1, 1)
+	add(next, day+100)
+	add(later, 2*day)
+
+	n.Options.FS = fullFS{n.Options.FS}
+	a := openURL(t, "/a", n.options())
+	Check(a.HoldDate(store.DateHold{Date: Stamp(1).Time().UTC().Format(time.DateOnly), Reason: "case 17"}, time.UTC, "me"))
+	Check(a.Audit(store.AuditEntry{Event: history.AuditLimits, Limits: history.Limits{MaxBytes: 1}}))
+	var requests atomic.Int64
+	s.Intercept(func(s3test.Request) s3test.Fate {
+		requests.Add(1)
+		return s3test.Forbid
+	})
+	g := retention.Guard{Rules: retention.Rules{Keep: -1, MaxBytes: 1}}
+	report, err := g.Apply(Ctx, a)
+	Equal(t, "removed without the need", report.Removed, 0)
+	Equal(t, fmt.Sprint("the problem names the doubtful recording: ", err), strings.Contains(fmt.Sprint(err), "itch/NEXT is kept"), true)
+
+	requests.Store(0)
+	_, _ = g.MakeRoom(Ctx, a) // It repeats that problem.
+	Equal(t, "requests while the disk is full", requests.Load(), 0)
+	for ref, kept := range map[store.Ref]uint64{Day1: 100, next: 200, later: 0} {
+		Equal(t, fmt.Sprint("messages of ", ref), InMemory(a, ref).Info().Messages, kept)
+	}
+	Equal(t, "the outage has placed a hold", InMemory(a, next).Protection().IsHeld(), false)
 }

@@ -65,7 +65,7 @@ func (c *backend) show(s *checkedListing) error {
 		sealed.Differences = c.differencesOf(ref, t.parts)
 		sealed.Settled = c.logs.settled
 		sealed.IsPending = slices.ContainsFunc(t.parts, func(p *part) bool { return c.checked.pending[nameOf(p.ref)] })
-		sealed.Hold, sealed.HoldIsBorrowed = c.holdOf(ref, t)
+		sealed.Holds, sealed.HoldsAreBorrowed = c.holdsOf(ref, t)
 		if err := c.addFindings(&sealed, ref, findings.of(t.parts).object); err != nil {
 			return err
 		}

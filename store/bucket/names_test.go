@@ -36,7 +36,7 @@ func TestTwoNamesOfADatedSessionAreOneRecordingWithOneHold(t *testing.T) {
 		return openURL(t, plainURL, Options{Names: []string{ref.String()}})
 	}
 
-	Check(openFor(monday).Hold(monday, "case", "me"))
+	Check(openFor(monday).Hold(monday, store.Hold{Reason: "case", By: "me"}))
 	deletion := retention.Deletion{Ref: tuesday, Reason: "test", By: "me"}
 	if _, err := deletion.Check(Ctx, openFor(tuesday)); err == nil {
 		t.Error("the second name can be deleted in spite of the hold")
@@ -84,7 +84,7 @@ func TestALateJoinOfANewNodeContinuesTheSessionOnlyIfItsMessagesShowThat(t *test
 			startBucket(t)
 			node := uploadingNode(t, plainURL)
 			first := uploadOnDay(node, 0, "week", c.firstNext)
-			Check(openURL(t, plainURL, Options{}).Hold(first, "case", "me"))
+			Check(openURL(t, plainURL, Options{}).Hold(first, store.Hold{Reason: "case", By: "me"}))
 			if !c.isOneNode {
 				node = uploadingNode(t, plainURL)
 			}

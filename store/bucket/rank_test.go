@@ -28,7 +28,7 @@ func uploadHeldDay(url string) *node {
 func wantOriginal(t *testing.T, url string) {
 	t.Helper()
 	v := Must(openURL(t, url, Options{}).LoadOne(Day1, store.FilesOnly))
-	if hold := v.Protection(); hold.Hold == nil || hold.Borrowed {
+	if hold := v.Protection(); !hold.IsHeld() || hold.Borrowed {
 		t.Fatalf("%v lacks its own hold", Day1)
 	}
 	if got := ReadAll(t, v); got.Count() != 300 {

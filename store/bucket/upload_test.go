@@ -107,7 +107,7 @@ func TestUploadsContinueWithoutThePermissionForLegalHolds(t *testing.T) {
 	})
 	a := uploadingNode(t, plainURL)
 	AddSegment(a, Day1, 1, 101)
-	Check(a.Hold(Day1, "case 17", "me"))
+	Check(a.Hold(Day1, store.Hold{Reason: "case 17", By: "me"}))
 	AddSegment(a, Day1, 101, 201)
 	if Upload(Ctx, a, nil) == nil {
 		t.Error("the legal hold has failed without an error")
@@ -120,13 +120,13 @@ func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
 	node := uploadingNode(t, plainURL)
 	AddSegment(node, Day1, 1, 101)
 	Check(Upload(Ctx, node, nil))
-	Check(openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me"))
-	Check(errors.Join(node.Hold(Day1, "case 18", "me"), node.Release(Day1, "closed", "me"), Upload(Ctx, node, nil)))
+	Check(openURL(t, plainURL, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"}))
+	Check(errors.Join(node.Hold(Day1, store.Hold{Reason: "case 18", By: "me"}), Release(node, Day1), Upload(Ctx, node, nil)))
 	Equal(t, "held", Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me")).Held, []string{Day1.String()})
 
 	ahead := Options{Clock: func() time.Time { return time.Now().Add(time.Hour) }}
-	Check(openURL(t, plainURL, ahead).Release(Day1, "closed", "me"))
-	if openURL(t, plainURL, Options{}).Hold(Day1, "case 19", "me") == nil {
+	Check(Release(openURL(t, plainURL, ahead), Day1))
+	if openURL(t, plainURL, Options{}).Hold(Day1, store.Hold{Reason: "case 17", By: "me"}) == nil {
 		t.Error("a hold before the time of the last release has no effect, and no error")
 	}
 }

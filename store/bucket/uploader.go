@@ -253,15 +253,17 @@ func (u *uploader) uploadAudit(ctx context.Context, a *store.Archive) error {
 // checkHoldIsLogged fails if the manifest has a hold that the audit log lacks. Readers of the bucket know holds only from that
 // log.
 func checkHoldIsLogged(v *store.View) error {
-	if !v.Protection().Unlogged {
+	if len(v.Protection().Unlogged) == 0 {
 		return nil
 	}
 	// Check again under the lock of the recording, because another process may be in the middle of a release.
 	return v.Change(func(c *store.Change) error {
-		if !c.Protection().Unlogged {
+		unlogged := c.Protection().Unlogged
+		if len(unlogged) == 0 {
 			return nil
 		}
-		return fmt.Errorf("%s lacks the hold of %v, so the bucket may not have it; run `moldtape hold %[2]v` again", disk.AuditFile, v.Ref())
+		return fmt.Errorf("%s lacks the hold of %v for %q, so the bucket may not have it; run `moldtape hold %s` again, with that reason",
+			disk.AuditFile, v.Ref(), unlogged[0].Reason, cmp.Or(unlogged[0].Of, v.Ref().String()))
 	})
 }
 
@@ -284,7 +286,7 @@ func (u *uploader) isInTarget(f store.File) bool {
 
 // updateLegalHold makes the object store's own legal hold on an uploaded segment follow the hold of its recording.
 func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
-	on := f.View.Protection().Hold != nil
+	on := f.View.Protection().IsHeld()
 	if !u.isInTarget(f) || f.Upload.Held == on {
 		return nil
 	}

@@ -28,11 +28,11 @@ func UploadHold(ctx context.Context, v *store.View) error {
 		return err
 	}
 	addUploadedDirs(dirs, v)
-	isHeld := v.Protection().Hold != nil
+	holds := v.Protection().Holds
 	o := clientOf(a).opts                // the options with which the archive reaches its bucket
 	o.Names = []string{v.Ref().String()} // Only this recording is needed from the bucket.
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
-		if err := checkHeld(url, o, dirs[url], isHeld); err != nil {
+		if err := checkHeld(url, o, dirs[url], holds); err != nil {
 			return err
 		}
 	}
@@ -60,9 +60,9 @@ func addUploadedDirs(dirs map[string][]string, v *store.View) {
 	}
 }
 
-// checkHeld checks the recordings of a bucket that have segments in one of dirs. They must be
-// on hold if wantsHold is true, and else released.
-func checkHeld(url string, o Options, dirs []string, wantsHold bool) error {
+// checkHeld checks the recordings of a bucket that have segments in one of dirs. They must have
+// the wanted holds, and none at all if none is wanted.
+func checkHeld(url string, o Options, dirs []string, wanted store.Holds) error {
 	c, err := openBackend(url, o)
 	if err != nil {
 		return err
@@ -72,12 +72,12 @@ func checkHeld(url string, o Options, dirs []string, wantsHold bool) error {
 	for _, v := range c.views.Views() {
 		// A part is the directory into which one archive has uploaded its segments of the recording.
 		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
-		switch hold := v.Protection().Hold; {
+		switch holds := v.Protection().Holds; {
 		case !isOurs:
-		case wantsHold && hold == nil:
-			return fmt.Errorf("%s has segments of it as %v, and shows no hold for them", url, v.Ref())
-		case !wantsHold && hold != nil:
-			return fmt.Errorf("%s has segments of it as %v, and still shows the hold %q", url, v.Ref(), hold.Reason)
+		case len(holds.With(wanted...)) > len(holds):
+			return fmt.Errorf("%s has segments of it as %v, and lacks a hold for them", url, v.Ref())
+		case len(wanted) == 0 && len(holds) > 0:
+			return fmt.Errorf("%s has segments of it as %v, and still shows the hold for %s", url, v.Ref(), holds.Describe(v.Ref().String()))
 		}
 	}
 	return nil

@@ -87,7 +87,7 @@ func (n *node) facts() string {
 func (n *node) export(t testing.TB, refs ...store.Ref) (*evidence.Exported, error) {
 	a := n.Reader()
 	defer a.Close()
-	return evidence.Export(Ctx, a, refs, t.TempDir(), nil)
+	return evidence.Export(Ctx, a, refs, evidence.Folder{Name: t.TempDir()}, nil)
 }
 
 func (n *node) remove(names ...string) {
@@ -200,7 +200,7 @@ func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
 		a := n.Reader()
 		defer a.Close()
 		Check(os.RemoveAll(folder))
-		exported := Must(evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil))
+		exported := Must(evidence.Export(Ctx, a, []store.Ref{Day1}, evidence.Folder{Name: folder}, nil))
 		held := ReadAll(rt, InMemory(a, Day1)).Count()
 		Equal(rt, "export: problems", exported.Problems, nil)
 		Equal(rt, "export: messages", exported.Recordings[0].Messages, held)
@@ -213,7 +213,7 @@ func wantAllOrAProblem(t *rapid.T, n *node, folder string) {
 	a := n.Reader()
 	defer a.Close()
 	Check(os.RemoveAll(folder))
-	exported, err := evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil)
+	exported, err := evidence.Export(Ctx, a, []store.Ref{Day1}, evidence.Folder{Name: folder}, nil)
 	if err == nil && len(exported.Problems) == 0 {
 		Equal(t, "exported", exported.Recordings[0].Messages, ReadAll(t, InMemory(a, Day1)).Count())
 	}

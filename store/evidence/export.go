@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/userfile"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -60,8 +61,12 @@ type Exported struct {
 // folder. It compares each file with its hash. The function progress may be nil.
 //
 // The script check.sh is written last, so a folder without it is unfinished.
-func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder string, progress func(store.Progress)) (*Exported, error) {
-	x := &exporter{archive: a, meter: background.Meter{Report: progress}, names: map[string]store.FileNames{}}
+func Export(ctx context.Context, a *store.Archive, refs []store.Ref, to Folder, progress func(store.Progress)) (*Exported, error) {
+	folder := to.Name
+	if err := to.Files.Check(folder); err != nil {
+		return nil, err
+	}
+	x := &exporter{archive: a, output: to.Files, meter: background.Meter{Report: progress}, names: map[string]store.FileNames{}}
 	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
 	refs, err := x.prepare(ctx, refs)
 	if err != nil {
@@ -75,6 +80,12 @@ func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder stri
 	}
 	x.result.hours = x.chain.Hours
 	return &x.result, nil
+}
+
+// A Folder is the destination of Export. It must be new or empty.
+type Folder struct {
+	Name  string
+	Files userfile.Rules
 }
 
 // Required returns the recordings of an archive that check.sh requires for the days that begin
@@ -105,6 +116,7 @@ type exporter struct {
 	archive    *store.Archive
 	recordings store.Recordings
 	files      disk.Reader
+	output     userfile.Rules
 	chain      *statement.Chain
 	meter      background.Meter
 	result     Exported
@@ -293,7 +305,7 @@ func (x *exporter) copyFile(name string) error {
 // write creates a file of the folder.
 func (x *exporter) write(name string, fill func(io.Writer) error) error {
 	const bufferSize = 1 << 18
-	f, err := os.Create(x.path(name))
+	f, err := x.output.Open(x.path(name))
 	if err != nil {
 		return err
 	}

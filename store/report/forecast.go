@@ -66,7 +66,7 @@ func ForecastOf(a *store.Archive, all store.Recordings, space *store.Space, l Li
 		u.bytes += x.OnDisk.Bytes
 	}
 	for _, f := range store.FilesOf(all.Views) {
-		u.add(f, f.View.Protection().Hold != nil)
+		u.add(f, f.View.Protection().IsHeld())
 	}
 	return u.forecast()
 }

@@ -3,6 +3,7 @@ package retention
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -12,14 +13,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// Patience is how long a Guard delays limits that would delete more than half of the archive.
+// Patience is how long a Guard delays limits.
 const Patience = 24 * time.Hour
 
 // A Guard applies the limits of a node, and gives its user a day to notice a mistake in them, such as 90h instead of 90d.
 //
 // New or stricter limits wait if they would delete more than half of the archive. Meanwhile the earlier
-// limits apply, and the new ones delete only what a full disk needs. The audit log has the limits in
-// force and the beginning of a wait, so a restart changes neither. A Guard belongs to one goroutine.
+// limits apply, and the new ones delete only what a full disk needs. MaxBytes waits in the same way if a flood has
+// filled it; see flood.go. The audit log has the limits in force and the beginning of a wait, so a restart changes neither.
+// A Guard belongs to one goroutine.
 type Guard struct {
 	Rules Rules // only Keep and MaxBytes
 	By    string
@@ -27,7 +29,9 @@ type Guard struct {
 	// Waiting is set by Apply, and says why the limits wait. It is nil if they apply.
 	Waiting error
 
-	deadline time.Time // by the monotonic clock, so that a step of the clock does not end the wait
+	deadline     time.Time // by the monotonic clock, so that a step of the clock does not end the wait
+	largestDate  uint64    // as last measured; a flood is much larger
+	isBucketDown bool      // the last run has failed for that reason
 }
 
 // limitsOf returns rules as the audit log stores them. There, "no limit" is 0, while in Rules it is negative.
@@ -51,22 +55,18 @@ func looser[T ~int64](a, b T) T {
 // Apply prunes by g.Rules, or by the earlier limits while g.Rules must wait. It writes each change of the limits to the
 // audit log. Without limits, it only logs that earlier ones have ended.
 func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
-	inForce, last, err := readLimits(a)
+	log, err := readLimits(a)
 	if err != nil {
 		return Report{}, err
 	}
-	wanted := limitsOf(g.Rules)
-	rules := loosest(inForce, wanted)
-	g.Waiting = nil
-	if isStricter := limitsOf(rules) != wanted; isStricter {
-		if err := g.decideWait(a, last); err != nil {
-			return Report{}, err
-		}
+	wanted, last := limitsOf(g.Rules), log.last
+	rules, err := g.decideWait(a, log)
+	if err != nil {
+		return Report{}, err
 	}
 	e := store.AuditEntry{Event: history.AuditLimitsWait, Limits: wanted, By: g.By, Reason: wanted.String()}
 	if g.Waiting == nil {
 		e.Event = history.AuditLimits
-		rules = g.Rules
 	}
 	// Only a change is logged. An error does not prevent the prune, because a full disk refuses the entry and still needs room.
 	var logErr error
@@ -77,58 +77,92 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 	if hasLimit := limitsOf(rules) != (history.Limits{}); hasLimit {
 		report, err = Apply(ctx, a, rules, g.By)
 	}
+	g.isBucketDown = errors.Is(err, store.ErrUnavailable)
 	return report, cmp.Or(err, logErr)
 }
 
-// readLimits returns the limits in force, and the last entry about limits.
-func readLimits(a *store.Archive) (inForce history.Limits, last store.AuditEntry, err error) {
+// A limitsLog is what the audit log says about limits. Without such entries, no limits are in force.
+type limitsLog struct {
+	inForce history.Limits
+	since   time.Time        // when they took effect, or when their last wait ended
+	last    store.AuditEntry // the last entry about limits
+}
+
+func readLimits(a *store.Archive) (log limitsLog, err error) {
 	entries, err := a.Decisions()
-	last.Event = history.AuditLimits // A log without such entries means that no limits are in force.
+	log.last.Event = history.AuditLimits
 	for _, e := range entries {
 		switch e.Event {
 		case history.AuditLimits:
-			inForce = e.Limits
-			last = e
+			log = limitsLog{inForce: e.Limits, since: e.Time, last: e}
 		case history.AuditLimitsWait:
-			last = e
+			log.last = e
 		}
 	}
-	return inForce, last, err
+	return log, err
+}
+
+func (log limitsLog) isWaiting(l history.Limits) bool {
+	return log.last.Event == history.AuditLimitsWait && log.last.Limits == l
 }
 
 // confirm ends the wait of the limits that a user has applied by hand.
 func confirm(a *store.Archive, r Rules, by string) error {
-	_, last, err := readLimits(a)
-	if err != nil || last.Event != history.AuditLimitsWait || last.Limits != limitsOf(r) {
+	log, err := readLimits(a)
+	if err != nil || !log.isWaiting(limitsOf(r)) {
 		return err
 	}
-	return a.Audit(store.AuditEntry{Event: history.AuditLimits, Limits: last.Limits, By: by, Reason: last.Reason})
+	return a.Audit(store.AuditEntry{Event: history.AuditLimits, Limits: log.last.Limits, By: by, Reason: log.last.Reason})
 }
 
-// decideWait sets Waiting if stricter limits must still wait.
-func (g *Guard) decideWait(a *store.Archive, last store.AuditEntry) error {
-	now, wanted := a.Now(), limitsOf(g.Rules)
+// decideWait sets Waiting, and returns the rules that apply now.
+func (g *Guard) decideWait(a *store.Archive, log limitsLog) (Rules, error) {
+	rules, cause, err := g.findCause(a, log)
+	if err != nil {
+		return Rules{}, err
+	}
+	g.Waiting = nil
+	if cause == "" {
+		g.deadline = time.Time{}
+		return g.Rules, nil
+	}
+	now := a.Now()
 	if g.deadline.IsZero() {
 		var waited time.Duration
-		if last.Limits == wanted { // The wait has begun before this process did.
-			waited = max(now.Sub(last.Time), 0)
+		if log.isWaiting(limitsOf(g.Rules)) { // The wait has begun before this process did.
+			waited = max(now.Sub(log.last.Time), 0)
 		}
 		g.deadline = time.Now().Add(Patience - waited)
 	}
 	left := time.Until(g.deadline)
 	if left <= 0 {
-		return nil
+		return g.Rules, nil
+	}
+	g.Waiting = fmt.Errorf("%s, so %v waits until %s", cause, limitsOf(g.Rules), now.Add(left).UTC().Format("2006-01-02 15:04 MST"))
+	return rules, nil
+}
+
+// findCause says why the limits should wait, or returns "". It also returns the rules for the time of the wait.
+func (g *Guard) findCause(a *store.Archive, log limitsLog) (meanwhile Rules, cause string, err error) {
+	wanted := limitsOf(g.Rules)
+	meanwhile = loosest(log.inForce, wanted)
+	isStricter := limitsOf(meanwhile) != wanted
+	if meanwhile.MaxBytes > 0 {
+		cause, err = g.findFlood(a, uint64(meanwhile.MaxBytes), log)
+	}
+	if cause != "" {
+		meanwhile.MaxBytes = -1
+	}
+	if err != nil || cause != "" || !isStricter {
+		return meanwhile, cause, err
 	}
 	selected, total, err := estimate(a, g.Rules)
 	// A wait that has begun goes on, even if the limits now select less than half. A user who sees the problem may first place
-	// holds (orders to delete nothing) on some recordings, and that must not end the wait for all others.
-	isWaiting := last.Event == history.AuditLimitsWait && last.Limits == wanted
-	if selected <= total/2 && !isWaiting {
-		return err
+	// holds on some recordings, and that must not end the wait for all others.
+	if selected > total/2 || log.isWaiting(wanted) {
+		cause = fmt.Sprintf("the new limits would delete %s of %s", humanize.IBytes(selected), humanize.IBytes(total))
 	}
-	g.Waiting = fmt.Errorf("%v would delete %s of %s, so that waits until %s",
-		wanted, humanize.IBytes(selected), humanize.IBytes(total), now.Add(left).UTC().Format("2006-01-02 15:04 MST"))
-	return nil
+	return meanwhile, cause, err
 }
 
 // estimate returns how many bytes the rules would delete, and the size to compare that with. The limits are judged only
@@ -150,7 +184,7 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 		files = append(files, v.Segments()...)
 		for f := range v.Files() {
 			p.BytesBefore += f.Occupied()
-			if v.Protection().Hold != nil {
+			if v.Protection().IsHeld() {
 				held += f.Occupied()
 			} else if f.State == store.InJournal {
 				unsealed += f.Occupied()
@@ -165,7 +199,7 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	for i, age := range p.sortByAge(files) {
 		f := files[i]
 		p.BytesAfter = total - selected // reasonToRemove compares this with MaxBytes.
-		if p.reasonToRemove(f, age) != "" && f.View.Protection().Hold == nil {
+		if p.reasonToRemove(f, age) != "" && !f.View.Protection().IsHeld() {
 			selected += f.Occupied()
 		}
 	}
@@ -173,9 +207,12 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	return selected, total - unsealed, nil
 }
 
-// MakeRoom lets waiting limits delete as much as the disk needs to go on storing. It is cheap while the disk has room.
+// IsBehind reports whether the last Apply has kept what the limits select, because they wait or because the bucket is down.
+func (g *Guard) IsBehind() bool { return g.Waiting != nil || g.isBucketDown }
+
+// MakeRoom lets limits that are behind delete as much as the disk needs to go on storing. It is cheap while the disk has room.
 func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) {
-	if g.Waiting == nil {
+	if !g.IsBehind() {
 		return Report{}, nil
 	}
 	needed := a.RoomNeeded()
@@ -184,5 +221,6 @@ func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) 
 	}
 	rules := g.Rules
 	rules.bytesToFree = &needed
+	rules.isBucketDown = g.isBucketDown
 	return Apply(ctx, a, rules, g.By)
 }

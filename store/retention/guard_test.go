@@ -1,12 +1,15 @@
 package retention_test
 
 import (
+	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
@@ -70,7 +73,7 @@ func TestAHoldDoesNotEndTheWait(t *testing.T) {
 		AddSegment(a, Day2, 1, 5001)
 		g := retention.Guard{Rules: fewBytes}
 		Must(g.Apply(Ctx, a))
-		Check(retention.HoldDay(a, []*store.View{Must(a.LoadOne(Day2, store.WholeLog))}, "case", "test")[0].Err)
+		hold(a, Day2.String(), "case")
 		Equal(t, "removed", Must(g.Apply(Ctx, a)).Removed, 0)
 		Equal(t, "waiting", g.Waiting != nil, true)
 	})
@@ -128,6 +131,66 @@ func TestWaitingLimitsYieldOnlyToAFullDiskAndToPrune(t *testing.T) {
 			Equal(t, "by prune", Must(retention.Prune(Ctx, a, rules, false, "test")).Removed, 8)
 			Must(g.Apply(Ctx, a))
 			Equal(t, "still waiting", g.Waiting != nil, false)
+		})
+	}
+}
+
+// addDay records a session of so many messages, which arrive now.
+func addDay(d *Disk, session string, messages Seq) (bytes int64) {
+	a := d.Writer()
+	defer a.Close()
+	ref := Named("itch", session)
+	r := Must(a.Record(ref))
+	for first := Seq(1); first <= messages; first += 10 {
+		p := Packet(ref, first, first+10)
+		p.Time = moldcast.StampOf(time.Now())
+		Must(r.Append(p))
+	}
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	return r.View().Segments()[0].Size
+}
+
+func TestAFloodMakesMaxBytesWait(t *testing.T) {
+	const usual = 1000
+	for name, c := range map[string]struct {
+		days, limitInDays int
+		last              Seq // the messages of the last day
+		waits             bool
+	}{
+		"a flood":                        {6, 8, 12 * usual, true},
+		"a flood on the second day":      {1, 8, 12 * usual, true},
+		"under half of the limit":        {19, 20, 8 * usual, false},
+		"under five times the usual day": {3, 4, 4 * usual, false},
+		"each day is near the limit":     {3, 1, usual, false},
+		"the first recording":            {0, 1, 12 * usual, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			limit := int64(c.limitInDays) * addDay(NewDisk(), "SAMPLE", usual) * 21 / 20
+			d := NewDisk()
+			var g retention.Guard
+			apply := func() retention.Report { // as a capture does after a restart
+				a := d.Writer()
+				defer a.Close()
+				g = retention.Guard{Rules: retention.Rules{Keep: -1, MaxBytes: limit}}
+				return Must(g.Apply(Ctx, a))
+			}
+			for n := range c.days {
+				apply()
+				addDay(d, fmt.Sprint("DAY", n), usual)
+				Pass(day + time.Minute)
+			}
+			apply()
+			addDay(d, "LAST", c.last)
+			Equal(t, name+": keeps all", apply().Removed == 0, c.waits)
+			Equal(t, name+": waits", g.Waiting != nil, c.waits)
+			if c.waits {
+				Pass(day - time.Minute)
+				Equal(t, name+": removed before the day is over", apply().Removed, 0)
+				Pass(time.Minute)
+				Equal(t, name+": fits after the day", apply().BytesAfter <= uint64(limit), true)
+				apply()
+				Equal(t, name+": waits again", g.Waiting != nil, false)
+			}
 		})
 	}
 }

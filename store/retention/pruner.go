@@ -47,9 +47,13 @@ type pruner struct {
 	// with a higher number, because the oldest segments must be removed first.
 	firstUnloaded uint64
 
-	lostEnd       *store.Fault                // set if the audit log may have lost its last entries; see findLostEnd
-	dueHolds      map[*store.View]*store.Hold // the holds that cover a recording, but are not placed on it yet
-	decisionsRead int                         // the length of Archive.Decisions when dueHolds was computed, or -1
+	lostEnd       *store.Fault // set if the audit log may have lost its last entries; see findLostEnd
+	due           store.Due    // the holds that cover a recording, but are not placed on it yet
+	decisionsRead int          // the length of Archive.Decisions when due was computed, or -1
+
+	// holdErr says that a due hold cannot be placed, as on a full disk, or that it is unknown whether one is due. That keeps only
+	// the recordings concerned, so it ends neither this round nor the next.
+	holdErr error
 }
 
 // remainder is what is left of a recording. The pruner tracks that itself, because a dry run does not change the View. A
@@ -81,12 +85,11 @@ func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) boo
 		return p.Report, err
 	}
 	p.views = all.Views
-	var holdErr error // This error does not end the prune, because a full disk refuses the holds and still needs room.
-	if !p.DryRun {
-		holdErr = p.archive.PlaceDueHolds(all.Views)
-	}
 	if err := p.readDueHolds(); err != nil {
 		return p.Report, err
+	}
+	if !p.DryRun {
+		p.holdErr = p.due.Place()
 	}
 	err = p.run(ctx, all)
 	cacheErr := p.pruneCaches()
@@ -94,7 +97,7 @@ func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) boo
 	if p.rules.Keep <= 0 {
 		p.ClockSteps = 0 // Steps of the clock matter only for a limit of age.
 	}
-	return p.Report, cmp.Or(err, holdErr, cacheErr)
+	return p.Report, cmp.Or(err, cacheErr)
 }
 
 // addCached counts the size of the recordings that are not loaded. It returns placeholders, in the form of pruned
@@ -141,7 +144,9 @@ func (p *pruner) run(ctx context.Context, all store.Recordings) (failure error) 
 		f = f.Current()
 		switch reason, lost := p.reasonToRemove(f, age[i]), p.lostEntries(f.View); {
 		case reason == "": // No rule selects it.
-		case lost != nil && f.View.Protection().Hold == nil: // The lost entries may have had a hold, so the segment stays.
+		case p.due.Unknown[f.View] != nil:
+			p.holdErr = p.due.Unknown[f.View]
+		case lost != nil && !f.View.Protection().IsHeld(): // The lost entries may have had a hold, so the segment stays.
 			err := errLostEntries(f.View.Ref(), *lost)
 			if failure == nil {
 				failure = err
@@ -255,29 +260,30 @@ func (p *pruner) finishInterrupted(ctx context.Context, v *store.View) error {
 // prunable.
 func (p *pruner) protected(v *store.View) bool {
 	switch protection := v.Protection(); {
-	case protection.Hold != nil, p.dueHolds[v] != nil:
+	case protection.IsHeld(), p.due.Holds[v] != nil:
 		p.Held = append(p.Held, v.Ref().String())
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
 	default:
-		return p.lostEntries(v) != nil // run reports this case, but only if a rule selects a segment.
+		return p.lostEntries(v) != nil || p.due.Unknown[v] != nil // run reports these cases, but only if a rule selects a segment.
 	}
 	delete(p.prunable, v)
 	return true
 }
 
-// readDueHolds updates dueHolds if the audit log has new decisions. So it notices the hold of a date that is placed during
+// readDueHolds updates due if the audit log has new decisions. So it notices the hold of a date that is placed during
 // the prune. That hold may not be placed on each recording, because the node that has placed it may not have all of them.
 func (p *pruner) readDueHolds() error {
 	decisions, err := p.archive.Decisions()
 	if err != nil || len(decisions) == p.decisionsRead {
 		return err
 	}
-	due, err := p.archive.DueHolds(p.views)
+	due, err := p.archive.DueHolds(p.views, p.rules.isBucketDown)
 	if err != nil {
 		return err
 	}
-	p.dueHolds = due
+	p.due = due
+	p.rules.isBucketDown = due.IsBucketDown
 	p.decisionsRead = len(decisions)
 	return nil
 }
@@ -305,8 +311,7 @@ func (p *pruner) freed(size uint64) {
 // removeSegment removes a segment that a rule has selected, unless the backend keeps it. Then it removes the snapshots that
 // have become obsolete.
 func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string) error {
-	// kept is the backend's reason to keep the segment: it has no intact uploaded copy yet, or the storage has locked it.
-	switch kept, err := p.archive.Backend().Keeps(ctx, f, p.DryRun); {
+	switch kept, err := p.backendKeeps(ctx, f); {
 	case err != nil:
 		return err
 	case kept == store.NotUploaded:
@@ -333,6 +338,23 @@ func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string)
 		left.joinable = max(left.joinable, f.Bounds.Next)
 		return p.removeSnapshots(c)
 	})
+}
+
+// backendKeeps returns the backend's reason to keep a segment: it has no intact uploaded copy yet, or the storage has locked it.
+//
+// An uploaded copy is usually read once more before its local file is deleted. But a full disk loses the live feed, so it cannot
+// wait for a bucket that is down, and then the check at the time of the upload must do.
+func (p *pruner) backendKeeps(ctx context.Context, f store.File) (string, error) {
+	backend, isDiskFull := p.archive.Backend(), p.rules.bytesToFree != nil
+	if !isDiskFull || !p.rules.isBucketDown {
+		kept, err := backend.Keeps(ctx, f, p.DryRun)
+		if !isDiskFull || !errors.Is(err, store.ErrUnavailable) || ctx.Err() != nil {
+			return kept, err
+		}
+		p.rules.isBucketDown = true
+	}
+	const withoutReading = true
+	return backend.Keeps(ctx, f, withoutReading)
 }
 
 func itemOf(f store.File, reason string) Item {

@@ -16,17 +16,21 @@
 //
 // A hold is a user's order to delete nothing of a recording, for example during a legal case.
 //
-// A [Guard] delays limits that may be a mistake.
+// A [Guard] delays limits that may be a mistake, and those that a flood has reached.
 //
 // A [Deletion] removes one whole recording under the same conditions.
 //
-// [HoldDay] and [ReleaseDay] decide which holds a whole day begins and ends.
+// [Hold] and [Release] place and end the holds of the recordings and dates that a user names.
 package retention
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -38,12 +42,33 @@ type Rules struct {
 	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
 	Before   time.Time     // segments sealed before this date; zero: no limit
 
-	bytesToFree *uint64 // set only by Guard.MakeRoom; it counts down, and the prune ends at 0
+	// Only Guard.MakeRoom sets these.
+	bytesToFree  *uint64 // it counts down, and the prune ends at 0
+	isBucketDown bool    // the prune does not ask the bucket
 
 	// Only a Deletion sets these.
 	only           *store.View  // the recording to delete; all others are kept
 	snapshotsBelow moldcast.Seq // the snapshots below this number are removed in any case
 	reason         string       // for the audit log
+}
+
+// Limits below these delete nearly everything, so they are more often a forgotten unit than a wish.
+const (
+	UsualKeep     = 24 * time.Hour
+	UsualMaxBytes = 1_000_000_000
+)
+
+// Slip says which rule looks like a typing error, or returns "". The user must confirm such rules.
+func (r Rules) Slip(now time.Time) string {
+	switch {
+	case 0 <= r.Keep && r.Keep < UsualKeep:
+		return fmt.Sprintf("--keep %v keeps less than a day", r.Keep)
+	case 0 <= r.MaxBytes && r.MaxBytes < UsualMaxBytes:
+		return fmt.Sprintf("--max-bytes keeps only %s", humanize.Bytes(uint64(r.MaxBytes)))
+	case r.Before.After(now):
+		return "--before lies in the future, and so keeps nothing"
+	}
+	return ""
 }
 
 func (r Rules) hasFreedEnough() bool { return r.bytesToFree != nil && *r.bytesToFree == 0 }
@@ -83,8 +108,9 @@ type Report struct {
 // until then. If a Guard is delaying the same limits, this call confirms them and ends the delay.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
 	// The filter says which recordings are loaded, which here is all of them.
-	report, err := newPruner(a, r, dryRun, by).prune(ctx, func(*store.CachedInfo) bool { return true })
-	if err != nil || dryRun {
+	p := newPruner(a, r, dryRun, by)
+	report, err := p.prune(ctx, func(*store.CachedInfo) bool { return true })
+	if err = errors.Join(err, p.holdErr); err != nil || dryRun {
 		return report, err
 	}
 	return report, confirm(a, r, by)
@@ -108,8 +134,9 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
 		fits, isAllLoaded := p.Over == 0, p.firstUnloaded == math.MaxUint64
 		if err != nil || fits || isAllLoaded || r.hasFreedEnough() {
-			return p.Report, err
+			return p.Report, errors.Join(err, p.holdErr)
 		}
+		r.isBucketDown = p.rules.isBucketDown
 		last = p
 	}
 }

@@ -95,11 +95,11 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 		v := Must(reader.LoadOne(Day1, store.FilesOnly))
 		Must(v.Cursor(100).Next())
 
-		Check(admin.Hold(Day1, "case 7", "test"))
-		WantError(t, a.Hold(Day1, "case 8", "test"), store.ErrOnHold)
+		Check(admin.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}))
+		WantError(t, a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}), store.ErrOnHold)
 		Equal(t, "on hold", PruneOldest(a).Held, []string{"itch/DAY1"})
-		Check(admin.Release(Day1, "closed", "test"))
-		WantError(t, a.Release(Day1, "closed", "test"), store.ErrNotOnHold)
+		Check(Release(admin, Day1))
+		WantError(t, Release(a, Day1), store.ErrNotOnHold)
 		Equal(t, "removed", PruneOldest(admin).Removed+PruneOldest(admin).Removed, 2)
 
 		Equal(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), []moldcast.Range{Between(100, 1100), Between(2100, 3100)})
@@ -158,7 +158,7 @@ func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
 		w := d.Writer()
 		AddSegment(w, Day1, 1, 100)
 		withoutHold := d.Read(Day1.File(disk.ManifestFile))
-		Check(errors.Join(w.Hold(Day1, "case 7", "test"), w.Close(), d.RemoveAll("/a/"+file)))
+		Check(errors.Join(w.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}), w.Close(), d.RemoveAll("/a/"+file)))
 		if file == Day1.File(disk.ManifestFile) {
 			d.Write(file, withoutHold)
 		} else {
@@ -209,28 +209,20 @@ func TestASecondPruneRecordsWhatAFullDiskHasRefused(t *testing.T) {
 
 const day = 24 * time.Hour
 
-func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
+// The hold of an older archive does not say for which of the two dates of its recording it was placed.
+func TestADateEndsNoHoldThatMayServeAnotherDate(t *testing.T) {
 	a := NewDisk().Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1, 2)
 	AddSegment(a, Day2, 1, 2001)
-	failed := func(changes []retention.HoldChange) (list []bool) {
-		for _, c := range changes {
-			list = append(list, c.Err != nil)
-		}
-		return list
-	}
-	Check(a.Hold(Day1, "case 1", "test"))
-	day := Must(a.Load(store.Query{Refs: []store.Ref{Day1, Day2}})).Views
-	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
-	Equal(t, "first reason", InMemory(a, Day1).Protection().Hold.Reason, "case 1")
-	Equal(t, "two reasons", failed(retention.ReleaseDay(a, span.Selection{Views: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
+	Check(errors.Join(a.Hold(Day1, store.Hold{Reason: "case 1"}), a.Hold(Day2, store.Hold{Reason: "case 1"})))
 
 	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
-	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
-	Equal(t, "two days", failed(retention.ReleaseDay(a, span.Selection{Views: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
-	Equal(t, "Day1 is still held", InMemory(a, Day1).Protection().Hold != nil, false)
-	Equal(t, "Day2 is still held", InMemory(a, Day2).Protection().Hold != nil, true)
+	first := Stamp(1).Time().In(time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400)))
+	date := Must(span.Select(a, span.Request{Names: []string{"today"}, Now: first}))
+	Must(retention.Release(a, date, "closed", "test"))
+	Equal(t, "Day1 is still held", InMemory(a, Day1).Protection().IsHeld(), false)
+	Equal(t, "Day2 is still held", InMemory(a, Day2).Protection().IsHeld(), true)
 }
 
 func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
@@ -337,7 +329,7 @@ func TestAnOlderAuditLogKeepsAllRecordings(t *testing.T) {
 	a := d.Writer()
 	AddSegment(a, Day1, 1, 11)
 	backup := d.Crash(100)
-	Check(a.Hold(Day1, "case 1", "test"))
+	Check(a.Hold(Day1, store.Hold{Reason: "case 1", By: "test"}))
 	AddSegment(a, Day2, 1, 11)
 	Check(a.Close())
 	for _, name := range []string{disk.AuditFile, Day1.File(disk.ManifestFile)} {

@@ -68,10 +68,14 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
-	// A legal hold forbids any deletion. The hold of a whole date also covers the recordings that were created after it, but may
-	// not have been copied to this one yet. That is done first, so that RemoveWithin sees it.
-	if err := v.Archive().PlaceDueHolds([]*store.View{v}); err != nil {
+	// The hold of a date may cover the recording, and not be placed on it yet.
+	const isBucketDown = false
+	due, err := v.Archive().DueHolds([]*store.View{v}, isBucketDown)
+	if err != nil {
 		return err
+	}
+	if err := due.Err(v); err != nil {
+		return fmt.Errorf("%v: %w", v.Ref(), err)
 	}
 	return v.Change(func(c *store.Change) error { return RemoveWithin(c, seq, by, "") })
 }

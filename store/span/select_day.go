@@ -28,6 +28,9 @@ type Day struct {
 	HasRecordings    bool
 	IsOver           bool // the date has ended in the trading hours of all channels
 
+	// IsStale says that "yesterday" has skipped a weekday, and that no trading hours tell a holiday from a capture that was down.
+	IsStale bool
+
 	period     store.Times  // from the earliest beginning of the date in any channel to its latest end
 	candidates []*candidate // all that were considered, selected or not; Absence needs them
 	archive    *store.Archive
@@ -46,6 +49,7 @@ func (s *selector) addDay(day Day) []*candidate {
 		// A later trading day may have lost all its messages, and then looks like a day without trading.
 		lossUntil = s.yesterday()
 		day.Date = s.lastTradingDay(day.Channel, primary)
+		day.IsStale = day.Date != "" && len(s.calendars.Channels(day.Channel)) == 0 && s.skipsWeekday(day)
 	}
 	candidates := s.withoutVoid(day.candidates)
 	var selected []*candidate
@@ -128,4 +132,15 @@ func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 		end = max(end, moldcast.Stamp(day.End.Add(-1).Sub(epoch)))
 	}
 	return begin, end
+}
+
+// skipsWeekday reports whether a weekday lies between a date and today.
+func (s *selector) skipsWeekday(day Day) bool {
+	for date := hours.AddDays(day.Date, 1); date < s.calendars.Today(); date = hours.AddDays(date, 1) {
+		t, _ := time.Parse(time.DateOnly, date)
+		if t.Weekday() != time.Saturday && t.Weekday() != time.Sunday {
+			return true
+		}
+	}
+	return false
 }

@@ -3,6 +3,7 @@ package span
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/store"
@@ -25,7 +26,33 @@ func (s *selector) byName(name string) error {
 	if strings.Contains(name, "@") { // The user has chosen the take.
 		return nil
 	}
+	if err := s.checkDate(name, ref); err != nil {
+		return err
+	}
 	return s.checkFirstTake(name, ref)
+}
+
+// checkDate refuses a bare name that can also be read as a date, if that date has more than the recording of that name: another
+// recording, or another channel that was expected to trade.
+func (s *selector) checkDate(name string, ref store.Ref) error {
+	date := store.DateSpelledBy(name)
+	if date == "" {
+		return nil
+	}
+	day, err := Select(s.archive, Request{Names: []string{date}, Now: s.Now, Check: store.OwnLines})
+	if errors.Is(err, store.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	isOtherTrading := func(channel string) bool {
+		_, _, trades := day.Calendars.Of(channel).On(date).Period(date)
+		return trades && !ref.MayBeIn(channel)
+	}
+	if slices.Equal(day.Refs(), []store.Ref{ref}) && !slices.ContainsFunc(day.Calendars.Channels(""), isOtherTrading) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s is a session, and may also mean a date; write %s for the date, or %v for the session", store.ErrAmbiguous, name, date, ref)
 }
 
 // checkFirstTake refuses a name without a take if the first of several takes is deleted, or if an unknown sender has begun

@@ -344,3 +344,13 @@ func Ambiguous(name string, spans []Span) error {
 	}
 	return store.Ambiguous(name, refs)
 }
+
+// IsCutShort reports whether the recording has stopped before the end of its session, of the span and of the trading hours.
+func (s Span) IsCutShort(now time.Time) bool {
+	info := s.View.Info()
+	_, until := s.Bounds()
+	date := s.History.DayAt(now).Date
+	_, closes, _ := s.History.On(date).Period(date)
+	isOver := until != 0 && until <= moldcast.StampOf(now) || s.History.On(date).IsSet() && !closes.After(now)
+	return info.State == store.Stopped && s.Seqs.Next > info.HeadSeq && !isOver
+}

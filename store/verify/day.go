@@ -247,3 +247,12 @@ func (r *factReader) outagesOf(s *subject, facts judge.Facts) store.Outages {
 	}
 	return slices.DeleteFunc(outages.Between(stampOf(s.day.From), stampOf(s.day.To)), store.Outage.IsBrief)
 }
+
+// MayLack reports whether a failed day may lack messages of a period that no hole shows: the channel has no recording, or
+// no packet covers a part of that period. A side of 0 is open.
+func (d *Day) MayLack(from, to moldcast.Stamp) bool {
+	overlaps := func(o store.Outage) bool {
+		return moldcast.StampOf(o.To) > from && (to == 0 || moldcast.StampOf(o.From) < to)
+	}
+	return d.Verdict.IsWorseThan(store.Intact) && (d.Absence != "" || slices.ContainsFunc(d.Blind, overlaps))
+}

@@ -38,6 +38,7 @@ var printers = map[string]string{
 	"cmd/internal/cli/cmd_status":       "status|capture", // It describes a node.
 	"cmd/internal/cli/days":             "verify repair",
 	"cmd/internal/cli/help":             "|",
+	"cmd/internal/cli/inputs":           "book cat conformance console diff export replay show",
 	"cmd/internal/cli/ranges":           "export",
 	"cmd/internal/cli/source":           readers,
 	"cmd/internal/config":               "capture|retransmit|replay|publish|listen", // A fault names the key that the user has set.
@@ -61,7 +62,6 @@ var printers = map[string]string{
 	"moldcast/publisher":                    "publish",
 	"moldcast/transport/capfile/binaryfile": "export listen",
 	"moldcast/transport/capfile/framings":   readers + " import bench config",
-	"moldcast/transport/capfile/snapshot":   "listen",
 	"moldcast/transport/dissect":            "import",
 	"moldcast/venue/fields":                 decoders,
 
@@ -83,6 +83,10 @@ var printers = map[string]string{
 	"store/internal/history":       "capture", // The audit log describes it.
 	"store/report/forecast":        "capture",
 	"store/span":                   "cat show export replay conformance verify",
+	"store/retention/release":      "release",
+	"store/retention/retention":    "prune",
+	"store/userfile":               "export listen snapshot", // The other commands replace their reports.
+	"store/userfile/snapshot":      "listen",
 }
 
 // printersOf returns the commands that print the texts of a Go file.

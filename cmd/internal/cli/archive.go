@@ -43,10 +43,15 @@ func (e *env) withArchive(use func(*store.Archive) error) error { return e.withN
 
 // readOptions are for a command that needs only the named recordings, or all if there is no name.
 func (e *env) readOptions(names []string) bucket.Options {
-	o := e.storeOptions(store.Options{MinFree: e.cfg.StoreOptions().MinFree})
+	o := e.storeOptions(store.Options{MinFree: e.cfg.Reserve().MinFree})
 	o.Interrupt = e.interrupt
 	o.ChecksLogs = e.checksLogs // A command that checks the audit logs must read them past the cache.
-	o.Names = names
+	o.Names = slices.Clone(names)
+	for _, name := range names {
+		if date := store.DateSpelledBy(name); date != "" { // The selection compares both meanings.
+			o.Names = append(o.Names, date)
+		}
+	}
 	return o
 }
 
@@ -76,7 +81,7 @@ func (e *env) openBatch() (*store.Archive, error) {
 
 func (e *env) batchOptions() bucket.Options {
 	const journalSize = 128 << 20 // It is small, because the other cores can seal only finished journals.
-	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
+	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize, MinFree: e.cfg.Reserve().MinFree})
 }
 
 // warnFault warns if damage may have made the description of a recording incomplete.

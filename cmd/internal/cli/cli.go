@@ -94,6 +94,9 @@ type env struct {
 	isNode     bool // see command.isNode
 	overrides  []config.Override
 	fileFlags  fileFlags
+	forceFlag
+	holesFlag
+	args       []string    // the command's own arguments
 	afterDash  []string    // the arguments after "--", which name another program to run
 	typedTimes []typedTime // the times of day among the flags, until noteZones has compared them with the trading hours
 
@@ -112,7 +115,8 @@ type env struct {
 	remarks       map[string]int // how often remarkf, which prints a repeated note only a few times, has had each format
 	hiddenRemarks int            // the notes that remarkf has not printed
 
-	files readFiles // the capture files that the command reads in place of an archive
+	files     readFiles   // the capture files that the command reads in place of an archive
+	spansRead []span.Span // for judgeInputs
 }
 
 // Main runs the command line and returns the exit code.

@@ -73,6 +73,9 @@ func printAudit(e *env, w io.Writer, r auditResult) {
 			if x.Session == "" {
 				x.Session = term.Some(names)
 			}
+			if x.Ends != nil && x.Ends.Reason != x.Reason {
+				x.Reason += fmt.Sprintf(" (ends the hold for %q)", x.Ends.Reason)
+			}
 			t.Row(e.zone.Time(&x.Time), x.Event, x.Session, x.File, messages, x.By, x.Reason)
 		}
 		t.Flush()

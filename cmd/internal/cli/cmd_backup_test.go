@@ -109,7 +109,7 @@ func TestTheNextStatementCountsPrunedMessagesThatAreRestored(t *testing.T) {
 	sign := []string{"evidence", "sign", "--key", tsatest.NewKey(t), "--json"}
 	all, _ := exportLines(t, dir)
 	runCLI(t, dir, "release", "FLIP", "--reason", "closed")
-	for _, args := range [][]string{{"repair", "FLIP"}, sign, {"backup", backup}, {"prune", "--keep", "0s"}, sign, {"backup", backup}} {
+	for _, args := range [][]string{{"repair", "FLIP"}, sign, {"backup", backup}, {"prune", "--keep", "0s", "--yes"}, sign, {"backup", backup}} {
 		mustExit(t, 0, dir, args...)
 	}
 	mustExit(t, 0, dir, "restore", restored, "--from", backup, "--pruned")

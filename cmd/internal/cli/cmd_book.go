@@ -40,13 +40,10 @@ Times are in the zone of --tz. They are those in the messages, unless you add --
 The first run reads from the start, and stores checkpoints that make later runs fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
-		groups: []string{"What to show: symbol at clock depth", "For CME: schema market-depth", fileGroup},
+		groups: []string{"What to show: symbol at clock depth allow-holes", "For CME: schema market-depth", fileGroup},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			if err := c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) }); err != nil {
-				return err
-			}
-			return c.checkFiles()
+			return c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) })
 		},
 	}
 }
@@ -92,7 +89,7 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 // readBooks returns the book of the symbol, or of all symbols. With suggests, the error about an unknown symbol lists
 // similar ones, which costs a second reading.
 func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
-	// A book is built from the start of the recording, so the check must also warn of possible restarts on earlier days.
+	// A book is built from the start of the recording, so the check must also find possible restarts on earlier days.
 	s.Seqs.First = s.Extent.First
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
@@ -123,6 +120,11 @@ func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool)
 	if err != nil {
 		return []books.Look{}, err
 	}
+	applied := moldcast.Range{First: s.Extent.First, Next: s.Extent.First}
+	for _, look := range looks {
+		applied.Next = max(applied.Next, look.Seq+1)
+	}
+	c.noteRead(s, applied)
 	return looks, nil
 }
 

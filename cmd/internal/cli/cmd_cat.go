@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os/signal"
 	"slices"
@@ -41,6 +42,7 @@ type catCommand struct {
 	firstChannel  string             // the channel of the first span; lines of any other channel always name theirs
 	waitsUntil    time.Time          // --follow continues at least until then; see followGrace
 	seen          map[store.Ref]bool // the recordings that addNew must not add
+	followed      []span.Span        // those that a capture was writing
 }
 
 func newCatCommand(e *env) command {
@@ -54,7 +56,7 @@ Several channels are merged by time, and each line then names its channel.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
-		groups: []string{rangeGroup + " symbol type schema follow", fileGroup},
+		groups: []string{rangeGroup + " symbol type schema follow allow-holes", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -83,13 +85,10 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 		return c.cat(ctx, a, names)
 	})
 	err = out.finish(reading, err)
-	switch {
-	case errors.Is(err, syscall.EPIPE):
+	if errors.Is(err, syscall.EPIPE) {
 		return nil
-	case err != nil:
-		return err
 	}
-	return c.checkFiles() // It fails if such a capture file was cut or damaged.
+	return err
 }
 
 func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
@@ -106,7 +105,10 @@ func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) 
 		return err
 	}
 	if c.Follow {
-		return c.output.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) })
+		if err := c.output.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) }); err != nil {
+			return err
+		}
+		return c.checkFollowed()
 	}
 	err = c.output.RunUpTo(ctx, c.upTo)
 	if err == nil && c.output.Printed == 0 {
@@ -139,6 +141,7 @@ func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 	if err != nil {
 		return err
 	}
+	c.noteRead(s, cfg.Range)
 	cfg.Schemas, err = c.schemasFor(s.View)
 	if err != nil {
 		return err
@@ -161,6 +164,20 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 	if s.Seqs.Next >= s.Head { // The range may end in the future.
 		cfg.Range.Next = c.numbers().Next // Only --to-seq limits the numbers.
 		cfg.Until = until
+	}
+	s.Seqs = cfg.Range
+	if s.View.Activity().Writing {
+		c.followed = append(c.followed, s)
+	}
+	return nil
+}
+
+// checkFollowed fails if the capture has stopped while the selected messages were still to come.
+func (c *catCommand) checkFollowed() error {
+	for _, s := range c.followed {
+		if s.IsCutShort(c.zone.Now()) {
+			return fmt.Errorf("%w, because the capture of %v has stopped before the end", inspect.ErrIncomplete, s)
+		}
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func newConfigGenerateCommand(e *env) command {
 Hours, request servers and unknown groups are comments. --interface and --archive are written into it.
 FILE may be compressed, a folder, or - for stdin. Capture all lines at the same time, while the venues trade.`,
 		example: "moldtape config generate feeds.pcap --interface eth1 >node.yaml\nmoldtape config generate line-a.pcap line-b.pcap",
-		groups:  []string{"Flags: filter", fileGroup},
+		groups:  []string{"Flags: filter allow-holes", fileGroup},
 		flags:   c,
 		run:     c.run,
 	}
@@ -38,14 +38,15 @@ func (c *generateCommand) run(ctx context.Context, files []string) error {
 		return err
 	}
 	update, endBar := term.ByteBar(c.stderr, "read")
-	plant, err := importer.Discover(ctx, importer.Config{Feed: framing, Filter: c.Filter, Stdin: c.stdin, Progress: update, Log: c.log}, files)
+	plant, err := importer.Discover(ctx, importer.Config{Feed: framing, Filter: c.Filter, Stdin: c.stdin, Reserve: c.cfg.Reserve(), Progress: update, Log: c.log}, files)
 	endBar()
 	if errors.As(err, new(importer.UsageError)) {
 		return usagef("%w", err)
 	} else if err != nil {
 		return err
 	}
-	c.noteFaults(plant.Report) // A cut or damaged file still shows its channels.
+	c.noteFaults(plant.Report)
+	c.files.faults = plant.Report.FaultList // A cut or damaged file shows its channels, but perhaps not all.
 	generated := c.cfg.Generate(plant)
 	_ = c.printResult(generated, func(w io.Writer) { io.WriteString(w, generated.YAML) }) // Main reports a failed write.
 	if err := generated.Check(); err != nil {
@@ -54,6 +55,6 @@ func (c *generateCommand) run(ctx context.Context, files []string) error {
 	if n := len(generated.LeftOut); n > 0 {
 		c.notef("The configuration leaves out %s, which its last comment lists.", term.Count(n, "possible feed"))
 	}
-	c.notef("Found %s. Add each venue's standby hosts as source=, and fill in the comments.", term.Count(generated.Channels, "channel"))
-	return nil
+	c.notef("Found %s. Fill in the comments.", term.Count(generated.Channels, "channel"))
+	return c.judgeInputs()
 }

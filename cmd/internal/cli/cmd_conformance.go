@@ -53,7 +53,7 @@ The handler writes each message to {output}, after its length in two big-endian 
 		example: `moldtape conformance --junit report.xml -- ./handler --feed '{group}' --requests '{requests}' -o '{output}'
 moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin '{snapshot}' -o '{output}'`,
 		groups: []string{
-			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
+			rangeGroup + " feed allow-holes", "Which scenarios: list only skip impair seed",
 			"How to judge: against-clean book max-requests wait start-time timeout", "What to write: junit keep",
 			"For the snapshot loop of a CME recording: schema market-depth",
 		},
@@ -80,7 +80,7 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0:
 		return c.testHandler(ctx, span.Span{}) // The messages are generated.
 	}
-	err = c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, found []string) error {
+	err = c.openSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}
@@ -90,6 +90,9 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 		}
 		if c.Feed != "" && c.Feed != s.View.Feed().Name {
 			return usagef("--feed %s: %v is of the feed %s", c.Feed, s, s.View.Feed().Name)
+		}
+		if err := c.judgeInputs(); err != nil {
+			return usagef("%w", err) // Exit code 1 would blame the handler.
 		}
 		return c.testHandler(ctx, s)
 	})
@@ -122,15 +125,15 @@ func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err 
 	cfg := conformance.Config{
 		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
 		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, StartTime: c.StartTime, Timeout: c.Timeout,
-		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Opener: c.cfg.Opener, Keep: c.Keep, Serve: node.ListenScenario,
+		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Opener: c.cfg.Opener, Keep: c.Keep, Files: c.userFiles(), Serve: node.ListenScenario,
 	}
 	if !c.json {
 		cfg.Began = func(r *conformance.Report) { printSample(c.stdout, r) }
 		cfg.Finished = func(r *conformance.Result) { printScenario(c.stdout, r) }
 	}
-	var junit *os.File
+	var junit io.WriteCloser
 	if c.JUnit != "" {
-		junit, err = os.Create(c.JUnit)
+		junit, err = cfg.Files.Forced().Open(c.JUnit)
 		if err != nil {
 			return usagef("--junit: %v", err)
 		}

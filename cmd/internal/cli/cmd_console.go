@@ -33,7 +33,7 @@ func newConsoleCommand(e *env) command {
 		short:   "Show the archive, or capture files, in a browser.",
 		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR,\nand the page shows the progress meanwhile. Behind a proxy, add --set http_hosts=NAME.",
 		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 0.0.0.0:8081 --allow 10.20.0.0/16",
-		groups:  []string{"Flags: http allow schema", fileGroup},
+		groups:  []string{"Flags: http allow schema allow-holes", fileGroup},
 		isNode:  true,
 		flags:   c,
 		run:     c.run,

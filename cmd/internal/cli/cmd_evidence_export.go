@@ -72,7 +72,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	}
 	slices.SortFunc(refs, store.Ref.Compare)
 	update, end = e.messageProgress("export")
-	exported, err := evidence.Export(ctx, a, slices.Compact(refs), folder, update)
+	exported, err := evidence.Export(ctx, a, slices.Compact(refs), evidence.Folder{Name: folder, Files: e.userFiles()}, update)
 	end()
 	if err != nil {
 		return err

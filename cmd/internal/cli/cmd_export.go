@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // exportCommand writes recordings as packets or, with --what, as a table (cmd_export_table.go). Package export encodes
@@ -28,11 +29,10 @@ import (
 // files.
 type exportCommand struct {
 	*env
-	Output     string         `name:"output" arg:"FILE" help:"Write this file, a folder DIR/, or stdout for -. .gz and .zst are compressed."`
-	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
-	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
-	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
-	AllowHoles bool           `name:"allow-holes" help:"Leave out lost and damaged messages instead of failing."`
+	Output string         `name:"output" arg:"FILE" help:"Write this file, a folder DIR/, or stdout for -. .gz and .zst are compressed."`
+	Format string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
+	As     string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
+	Group  netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
 	RangeFlags
 
 	// These select a table.
@@ -67,7 +67,7 @@ On stdout and in a folder the default is pcap, or csv with --what. A file appear
 With --partition, so does each date. The folder is one table, so each run needs the same flags.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition", fileGroup},
+		groups: []string{"Where to write: output force format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -94,16 +94,18 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 	c.Symbols = symbols
 	c.unknown = slices.Clone(symbols)
 	c.format = format
+	if c.Output != "-" {
+		if err := c.userFiles().Check(c.Output); err != nil {
+			return err
+		}
+	}
 	if err := c.checkPlace(); err != nil {
 		return fmt.Errorf("%s cannot be written: %w", c.Output, err)
 	}
 	if err := c.checkPartition(names); err != nil {
 		return err
 	}
-	if err := c.read(ctx, names); err != nil || c.AllowHoles {
-		return err
-	}
-	return c.checkFiles()
+	return c.read(ctx, names)
 }
 
 // read exports what the names select. A wrong --type ends the reading of a capture file early.
@@ -118,9 +120,15 @@ func (c *exportCommand) read(ctx context.Context, names []string) error {
 			}
 		}
 	}
-	err := c.withSource(reading, source, func(a *store.Archive, names []string) error {
+	err := c.openSource(reading, source, func(a *store.Archive, names []string) error {
+		if err := c.judgeInputs(); err != nil {
+			return err
+		}
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
 		if err != nil {
+			return err
+		}
+		if err := c.checkDays(ctx, names, spans); err != nil {
 			return err
 		}
 		return c.export(ctx, names, spans)
@@ -139,15 +147,15 @@ func (c *exportCommand) checkPlace() error {
 	}
 	if c.isFolder(folderIfUnclear) { // The export makes the missing folders.
 		dir := filepath.Clean(c.Output)
-		for errors.Is(capfile.CheckFolder(dir), fs.ErrNotExist) && dir != filepath.Dir(dir) {
+		for errors.Is(userfile.CheckFolder(dir), fs.ErrNotExist) && dir != filepath.Dir(dir) {
 			dir = filepath.Dir(dir)
 		}
-		return capfile.CheckFolder(dir)
+		return userfile.CheckFolder(dir)
 	}
 	if info, err := os.Lstat(c.Output); err == nil && !info.Mode().IsRegular() { // A device, a pipe or a link needs no new name here.
 		return nil
 	}
-	return capfile.CheckFolder(filepath.Dir(c.Output))
+	return userfile.CheckFolder(filepath.Dir(c.Output))
 }
 
 // isFolder reports whether -o names a folder. A new name without an extension could be either, and the result is then
@@ -248,8 +256,13 @@ func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output) {
 
 // writePackets writes one file of packets or messages. It leaves out the spans that have nothing to write.
 func (c *exportCommand) writePackets(ctx context.Context, o *output) (err error) {
-	cfg := export.Config{File: o.file, Stdout: c.stdout, Format: c.format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
-	spans, err := c.omissions.keep(o.spans, func(s span.Span) error { return c.checkPackets(s, cfg.Native(s.View.Feed())) })
+	cfg := export.Config{File: o.file, Files: c.userFiles(), Format: c.format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
+	spans, err := c.omissions.keep(o.spans, func(s span.Span) error {
+		if err := c.checkPackets(s, cfg.Native(s.View.Feed())); err != nil {
+			return err
+		}
+		return c.checkDoubts(s, s.Seqs)
+	})
 	if len(spans) == 0 {
 		return err
 	}

@@ -9,14 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/replay/export/partition"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
-	"github.com/moldtape/moldtape/store/verify"
 )
 
 // This file is "moldtape export --partition". Package partition keeps the folder one table. This file says which flags define
@@ -68,7 +66,7 @@ func (c *exportCommand) definition() partition.Definition {
 	add("--to-time", c.lasting(c.ToTime.Time), c.ToTime.IsSet())
 	isZoned := func(t span.Time) bool { return t.NeedsZone() && t.IsTimeOfDay() }
 	add("--tz", c.zone, isZoned(c.FromTime) || isZoned(c.ToTime.Time))
-	return partition.Definition{File: c.What + "." + string(c.format), Flags: strings.Join(flags, " ")}
+	return partition.Definition{File: c.What + "." + string(c.format), Flags: strings.Join(flags, " "), HasFixedColumns: what != export.Messages}
 }
 
 // lasting returns a typed time in a form that means the same tomorrow, which 'yesterday 09:30' does not.
@@ -91,9 +89,6 @@ func (c *exportCommand) writeDates(ctx context.Context, names []string, spans []
 			definition.Zone = c.zone.String()
 		}
 		byDate[s.Day.Date] = append(byDate[s.Day.Date], s)
-	}
-	if err := c.checkFiles(); err != nil && !c.AllowHoles {
-		return fmt.Errorf("%w, so the table is not changed; --allow-holes writes what the file has", err)
 	}
 	table, err := partition.Open(ctx, c.Output, definition, func() { c.notef("Waiting for another export to %s.", c.Output) })
 	if err != nil {
@@ -118,10 +113,7 @@ func (c *exportCommand) writeDates(ctx context.Context, names []string, spans []
 	if live := table.LiveDates(); len(live) > 0 {
 		c.notef("note: %s has ONLY A PART of %s, which was exported before its close; export it again afterwards", c.Output, term.Some(live))
 	}
-	if failure != nil {
-		return failure
-	}
-	return c.noteFaultyDays(ctx, spans[0].View.Archive(), names)
+	return failure
 }
 
 // writeDate writes the spans of one date, and reports on them once readers can see them.
@@ -178,16 +170,4 @@ func (c *exportCommand) writeDate(ctx context.Context, table *partition.Table, s
 func namesChannel(name, channel string) bool {
 	named, _ := store.SplitName(name)
 	return named == "" || strings.HasPrefix(channel+".", named+".")
-}
-
-// noteFaultyDays names the days whose rows may be too few or too many, although no hole has stopped the export. An outage
-// between two sessions is an example. The table cannot show that.
-func (c *exportCommand) noteFaultyDays(ctx context.Context, a *store.Archive, names []string) error {
-	days, err := verify.Days(ctx, a, c.zone.Now(), names)
-	for _, d := range days {
-		if isFaulty := d.Verdict != "" && !d.Verdict.Sound(); isFaulty || d.IsStoredTwice {
-			c.notef("note: %s; export it again after a repair", explain.DayLine(d, c.zone.Location))
-		}
-	}
-	return err
 }

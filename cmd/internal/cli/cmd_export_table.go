@@ -60,7 +60,7 @@ func (c *exportCommand) printTables(t *writtenTable) {
 
 func (c *exportCommand) tableConfig(o *output) export.TableConfig {
 	cfg := export.TableConfig{
-		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
+		File: o.file, Files: c.userFiles(), Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
 		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: defaultDepth, Type: c.Type, Notef: c.remarkf,
 	}
 	cfg.ReservesChannel = cfg.HasChannel || c.Partition // No field may then have a column named channel.
@@ -113,6 +113,9 @@ func (c *exportCommand) openMessages(_ context.Context, s span.Span, cfg export.
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}
+	if err := c.checkDoubts(s, s.Seqs); err != nil {
+		return nil, err
+	}
 	cfg.Range = s.Seqs
 	cfg.Schemas, err = c.schemasFor(s.View)
 	if err != nil {
@@ -152,6 +155,9 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 		if found == 0 { // No message has the sequence number 0.
 			return nil, fmt.Errorf("%w%s", suggestTimes(c.zone, errNothingSelected, rec), c.clockHint(s.View, byChoice[rec.Clock]))
 		}
+	}
+	if err := c.checkDoubtsOfBooks(ctx, s, rec, cfg.To); err != nil {
+		return nil, err
 	}
 	return export.FromBooks(rec, cfg)
 }

@@ -24,14 +24,15 @@ func TestATableOfMessagesDropsNothingSilently(t *testing.T) {
 		return append([]string{"export", "S", "--what", "messages", "-o", "-"}, more...)
 	}
 
-	out, notes := mustExit(t, 0, archive, args("--type", "add_order", "--to-seq", "3")...)
+	mustExit(t, 1, archive, args("--type", "add_order", "--to-seq", "3")...)
+	out, notes := mustExit(t, 0, archive, args("--type", "add_order", "--to-seq", "3", "--allow-holes")...)
 	const same = ",2020-01-30T14:30:00.000000000Z,1,0,09:30:00.000000000,18446744073709551615,B,0,"
 	want := "seq,arrival,locate,tracking,timestamp,order,side,shares,symbol,price\n" +
 		"1" + same + "AAPL,1.2345\n" + "2" + same + `"'=\xff\x1b,",1.2345` + "\n"
 	if out != want || !strings.Contains(notes, "LACKS 1 message of this type") {
 		t.Errorf("got\n%s%swant\n%s", out, notes, want)
 	}
-	if out, _ := mustExit(t, 0, archive, args("--type", "A", "--symbol", "msft")...); strings.Count(out, "\n") != 3 {
+	if out, _ := mustExit(t, 0, archive, args("--type", "A", "--symbol", "msft", "--allow-holes")...); strings.Count(out, "\n") != 3 {
 		t.Errorf("one symbol:\n%s", out)
 	}
 	for _, wrong := range [][]string{nil, {"--type", "nope"}, {"--type", "A,E"}} {

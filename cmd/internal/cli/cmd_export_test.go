@@ -61,7 +61,7 @@ func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
 		ten(lineA, 0, 1), ten(lineB, 0, 1), ten(lineB, 1, 11), ten(lineA, 2, 21), ten(lineB, 3, 31),
 		control(lineA, 4e6, 41, moldcast.EndCount), control(lineB, 4e6+1, 41, moldcast.EndCount)))
 	for want, args := range map[string][]string{lineA.String(): nil, "239.9.9.9:9": {"--group", "239.9.9.9:9"}} {
-		mustExit(t, 0, ar, append([]string{"export", "latest", "-o", out}, args...)...)
+		mustExit(t, 0, ar, append([]string{"export", "latest", "-o", out, "--force"}, args...)...)
 		s, _ := importJSON(t, archiveDir(t), 0, out)
 		if len(s.Streams) != 1 || s.Streams[0].Group != want || s.Messages != 40 || !s.Sessions[0].Ended {
 			t.Errorf("%v: %+v", args, s)
@@ -93,7 +93,7 @@ func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 	}
 	c := newExportCommand(testEnv(t, ar, io.Discard))
 	flags := c.flags.(*exportCommand)
-	flags.Output, flags.AllowHoles = out, true
+	flags.Output, flags.AllowHoles, flags.Force = out, true, true
 	if err := c.run(&countdown{t.Context(), 2}, []string{"S"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestExportDoesNotReplaceLinksOrDevices(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "target"), []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := runCLI(t, ar, append(args, "-o", filepath.Join(dir, "link"))...); code != 0 {
+	if code, _, errs := runCLI(t, ar, append(args, "-o", filepath.Join(dir, "link"), "--force")...); code != 0 {
 		t.Fatal(errs)
 	}
 	if b, err := os.ReadFile(filepath.Join(dir, "target")); err != nil || !bytes.Equal(b, []byte(want)) {

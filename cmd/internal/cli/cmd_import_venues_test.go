@@ -29,7 +29,7 @@ func TestNasdaqNamesNeedNoFlags(t *testing.T) {
 	for _, session := range sessions {
 		date, err := time.Parse("20060102", session[:8])
 		noError(t, err)
-		out, _ := mustExit(t, 0, archive, "cat", session, "--tz", "America/New_York")
+		out, _ := mustExit(t, 0, archive, "cat", "default/"+session, "--tz", "America/New_York")
 		wantMatch(t, out, `\A1 `+date.Format(time.DateOnly)+`T00:00:00.*\n2 .*\n\z`)
 	}
 	mustExit(t, 2, archive, "import", "--itch", tempFile(t, "S013020-v50.txt", []byte("plain text")))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"os"
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -15,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // listenCommand is a client of one MoldUDP64 session, and uses no archive. Package listener receives the messages and repairs
@@ -23,7 +23,7 @@ import (
 type listenCommand struct {
 	*env
 	Group    netip.AddrPort    `name:"group" help:"The multicast group, or a unicast address of this host."`
-	Session  *moldcast.Session `name:"session" help:"Receive only this session. The default is the first that arrives."`
+	Session  *moldcast.Session `name:"session" help:"Receive only this session. The default is the first that has not ended."`
 	Start    string            `name:"start" oneof:"beginning|live" help:"The default is beginning with --recovery, and else live."`
 	FromSeq  moldcast.Seq      `name:"from-seq" help:"Begin with this sequence number."`
 	Snapshot string            `name:"snapshot" arg:"FILE" help:"Store the newest snapshot up to --from-seq here, and continue after it."`
@@ -44,7 +44,7 @@ moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itc
 		groups: []string{
 			"What to receive: group session start from-seq snapshot",
 			"How to repair gaps: request-server recovery gap-timeout",
-			"What to write: output format ordered",
+			"What to write: output force format ordered allow-holes",
 			"When to stop: count strict",
 		},
 		flags:    c,
@@ -79,8 +79,8 @@ func (c *listenCommand) listener() (cfg listener.Config, _ error) {
 		Unordered: !c.Ordered, BufferBytes: int(c.cfg.BufferBytes), Count: c.Count, Timeout: c.cfg.EndTimeout, Log: c.log,
 		OnLoss: func(listener.Loss) error { return nil }, // The log and the summary name it.
 		Advanced: listener.Advanced{
-			// Only --strict waits at the end until possible restarts of the sender are ruled out.
-			Receiver: sources, RX: c.cfg.RX, Line: mcast.ListenConfig{RingSize: int(c.cfg.RXRing)}, SkipsProofs: !c.cfg.Strict,
+			// Only a command that fails for them waits at the end until possible restarts of the sender are ruled out.
+			Receiver: sources, RX: c.cfg.RX, Line: mcast.ListenConfig{RingSize: int(c.cfg.RXRing)}, SkipsProofs: !c.needsAll(),
 		},
 	}
 	beginsByDefault := recovers && c.Start == "" && c.FromSeq == 0
@@ -117,8 +117,7 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	}
 	node.RaiseProcs(2) // The line and the answers each have a reader.
 	runErr := l.Run(ctx)
-	// A signal is an ordinary stop. ErrUnverified means a doubt: the sender may have restarted unnoticed. Only --strict fails
-	// for that, below.
+	// A signal is an ordinary stop. ErrUnverified means a doubt: the sender may have restarted unnoticed. That is judged below.
 	if runErr == ctx.Err() || runErr == listener.ErrUnverified {
 		runErr = nil
 	}
@@ -128,21 +127,29 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	if err := cmp.Or(runErr, closeErr); err != nil {
 		return err
 	}
-	if c.cfg.Strict && s.Lost > 0 {
-		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
+	advice := "; --allow-holes accepts such an output"
+	if c.cfg.Strict {
+		advice = ", which --strict does not accept"
 	}
-	if c.cfg.Strict && s.Doubts > 0 {
-		return fmt.Errorf("--strict: the output may mix two takes; the log names %s", term.Count(s.Doubts, "possible restart"))
+	switch {
+	case !c.needsAll():
+	case s.Lost > 0:
+		return fmt.Errorf("%s lost%s", term.Count(s.Lost, "message"), advice)
+	case s.Doubts > 0:
+		return fmt.Errorf("the output may mix two takes, because the log names %s%s", term.Count(s.Doubts, "possible restart"), advice)
 	}
 	return nil
 }
+
+// needsAll reports whether a loss or a doubt fails the command. An output cannot show either.
+func (c *listenCommand) needsAll() bool { return c.cfg.Strict || c.Output != "" && !c.AllowHoles }
 
 // listenOutput is where the messages, the snapshot and the events of listen go.
 type listenOutput struct {
 	messages *capfile.MessageWriter
 	events   io.Writer
-	file     *os.File // nil unless --output names a file
-	snapshot capfile.SnapshotFile
+	file     io.WriteCloser // nil unless --output names a file
+	snapshot userfile.Snapshot
 }
 
 // connectOutput makes cfg write to an output that is not open yet. openOutput runs only after the listener has opened, so that
@@ -152,7 +159,7 @@ func (c *listenCommand) connectOutput(cfg *listener.Config) (*listenOutput, erro
 	cfg.Advanced.OnPiece = func(p moldcast.Piece) error { return o.messages.Write(p) }
 	cfg.Flush = func() error { return o.messages.Flush() }
 	if c.Snapshot != "" {
-		o.snapshot = capfile.SnapshotFile{Name: c.Snapshot, MaxSeq: c.FromSeq, MaxBytes: uint64(c.cfg.SnapshotBytes)}
+		o.snapshot = userfile.Snapshot{Name: c.Snapshot, Rules: c.userFiles(), MaxSeq: c.FromSeq, MaxBytes: uint64(c.cfg.SnapshotBytes)}
 		o.snapshot.Stored = func(seq moldcast.Seq, size uint64) error {
 			event := map[string]any{"event": "snapshot", "seq": seq, "bytes": size, "file": c.Snapshot}
 			return c.printEventOn(o.events, event, func(w io.Writer) { term.Fprintf(w, "%s has the state before message %d.\n", c.Snapshot, seq) })
@@ -174,8 +181,7 @@ func (c *listenCommand) openOutput(o *listenOutput) (err error) {
 		data = c.stdout
 		o.events = c.stderr
 	default:
-		// The file has its name from the start, so that another program can follow it.
-		o.file, err = os.Create(c.Output)
+		o.file, err = c.userFiles().Open(c.Output)
 		if err != nil {
 			return fmt.Errorf("--output: %w", err)
 		}

@@ -24,6 +24,7 @@ type pruneCommand struct {
 	Before   span.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	Reason   reasonText     `name:"reason" arg:"TEXT" help:"Why RECORDING is deleted, for the audit log."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
+	Yes      bool           `name:"yes" help:"Confirm a --keep under a day, a --max-bytes under 1GB, or a --before in the future."`
 }
 
 func newPruneCommand(e *env) command {
@@ -37,7 +38,7 @@ func newPruneCommand(e *env) command {
 For an archive that is rarely written, use --before.
 A deleted RECORDING counts for no verdict. Its next import begins a new take.`,
 		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune itch/000007525B --reason 'wrong file'",
-		groups:  []string{"What to delete: keep max-bytes before reason dry-run"},
+		groups:  []string{"What to delete: keep max-bytes before reason dry-run yes"},
 		flags:   c,
 		run:     c.run,
 	}
@@ -134,6 +135,9 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 	if c.Before.IsSet() {
 		rules.Before = c.Before.At(c.zone.Now())
 		c.noteZonesOfArchive(a, "")
+	}
+	if slip := rules.Slip(c.zone.Now()); slip != "" && !c.Yes && !c.DryRun {
+		return usagef("%s, so nothing is deleted; check the value with --dry-run, or confirm it with --yes", slip)
 	}
 	return c.print(retention.Prune(ctx, a, rules, c.DryRun, who()))
 }

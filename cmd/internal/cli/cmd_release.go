@@ -5,9 +5,9 @@ func newReleaseCommand(e *env) command {
 	return (&holdCommand{env: e, isRelease: true}).complete(command{
 		use:    "release RECORDING... --reason TEXT",
 		writes: true,
-		short:  "End the hold of a recording or a day.",
-		long: `A date ends no hold of a recording that also has a part of another day, and none if the holds have different reasons.
-Release those recordings by their names.`,
-		example: "moldtape release itch/000007525B --reason 'case closed'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
+		short:  "End one hold of a recording or a day.",
+		long: `Give the name on which the hold was placed: the release of a recording does not end the hold of its date.
+Give the reason of the hold too. Another text, such as 'case closed', is accepted if the name has only one hold.`,
+		example: "moldtape release itch/000007525B --reason 'case 2026-17'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
 	})
 }

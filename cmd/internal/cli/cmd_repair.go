@@ -408,6 +408,8 @@ func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err er
 	if err != nil {
 		return nil, func() {}, err
 	}
-	a, err = bucket.OpenPatch(v, dir, e.batchOptions())
+	o := e.batchOptions()
+	o.MinFree = e.cfg.Reserve().On(dir)
+	a, err = bucket.OpenPatch(v, dir, o)
 	return a, remove, err
 }

@@ -66,7 +66,7 @@ moldtape replay DAY1 --group 239.255.0.1:26400 --interface lo --impair loss=0.01
 			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
-			"If the recording has holes: on-hole strict",
+			"If the recording has holes: on-hole strict allow-holes",
 			"What to serve: retransmit-listen snapshot-listen snapshot-group schema market-depth linger http allow",
 			fileGroup,
 		},
@@ -93,7 +93,7 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
 			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
-			Frames: c.cfg.TX == "packet", Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
+			Frames: c.cfg.TX == "packet", Impair: c.Impair, ImpairLog: c.cfg.ImpairLog, Files: c.userFiles(),
 		})
 		switch {
 		case errors.Is(err, replay.ErrImpairment):
@@ -329,7 +329,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return errInterrupted
 	case err != nil:
 		return err
-	case report.Damaged > 0:
+	case report.Damaged > 0 && !c.AllowHoles:
 		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
 	case c.cfg.MaxLateness > 0 && report.PacingError.Max > c.cfg.MaxLateness.Seconds():
 		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), c.cfg.MaxLateness)

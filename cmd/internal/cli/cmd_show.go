@@ -72,7 +72,7 @@ func newShowCommand(e *env) command {
 		long:  "A name that selects several recordings, such as a date, gives one row for each.",
 		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
 			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
-		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", fileGroup},
+		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", "Damaged input: allow-holes", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -89,7 +89,7 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	}
 	source := sourceNames{names: names, needed: names, showsStorage: true}
 	mostInDetail := min(len(names), fewRecordings) // A few recordings that the user has named one by one get no table.
-	err := c.withSource(ctx, source, func(a *store.Archive, names []string) error {
+	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
 		if errors.Is(err, store.ErrNotFound) && len(names) == 1 && !c.json {
 			return errors.Join(err, c.showUnrecorded(ctx, a, names))
@@ -111,10 +111,6 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 		}
 		return c.showEach(ctx, spans)
 	})
-	if err != nil {
-		return err
-	}
-	return c.checkFiles()
 }
 
 func (c *showCommand) showEach(ctx context.Context, spans []span.Span) error {
@@ -228,8 +224,8 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if d.BytesCache > 0 {
 		t.Rowf("checkpoints", "%s of that size; they make `book` fast", term.Bytes(d.BytesCache))
 	}
-	if d.Hold != nil {
-		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, zone.Time(&d.Hold.Time))
+	for _, h := range d.Holds {
+		t.Rowf("on hold", "%s (placed on %s by %s, %s)", h.Reason, cmp.Or(h.Of, d.Ref().String()), h.By, zone.Time(&h.Time))
 	}
 	printSenders(t, d.Detail)
 	printFeed(t, d.Feed)
@@ -376,6 +372,7 @@ func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
 	if err != nil {
 		return err
 	}
+	c.noteRead(s, s.Held())
 	for i, b := range r.Bursts {
 		r.Bursts[i].Replay = moment.ReplayCommand(c.commander(), v.Ref(), b.Seqs())
 	}

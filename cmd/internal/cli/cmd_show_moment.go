@@ -50,6 +50,7 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	if c.hasSeveralChannels && c.Symbol != "" && !hasSymbol {
 		return fmt.Errorf("%v: %w %q in that period", s, books.ErrNoSymbol, m.Symbol)
 	}
+	c.noteRead(s, moldcast.Range{First: m.FirstSeq, Next: m.NextSeq})
 	return c.printParagraph(m, func(w io.Writer) { printMoment(w, c.zone, m) })
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -45,7 +44,7 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 				use:     "get RECORDING",
 				short:   "Fetch the newest snapshot, or the newest at or before --seq.",
 				example: "moldtape snapshot get latest -o book.bin\nmoldtape snapshot get itch/000007525B --seq 484320000 -o book.bin",
-				groups:  []string{"Flags: seq output"},
+				groups:  []string{"Flags: seq output force"},
 			}),
 			c.onRecording(c.list, command{
 				use:     "list RECORDING",
@@ -144,7 +143,7 @@ func (c *snapshotCommand) copyOut(ctx context.Context) (info snapshot.Info, err 
 		return info, err
 	}
 	defer stored.Close()
-	out, err := capfile.Create(c.Output, c.stdout)
+	out, err := c.userFiles().Create(c.Output)
 	if err != nil {
 		return info, err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -164,6 +165,9 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", c.ranges().numbers())
 	case !r.Verdict.Sound(), failsStrict:
 		return errReported
+	case c.Strict && slices.ContainsFunc(selection.Days, func(d span.Day) bool { return d.IsStale }):
+		return errors.New("--strict: yesterday means an older day, because a later weekday has no recording; " +
+			"give each channel its hours and holidays, or name the date")
 	}
 	return nil
 }

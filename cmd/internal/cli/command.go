@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"math"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -79,12 +80,12 @@ func buildCommand(e *env, spec command) *cobra.Command {
 			}
 		}
 		e.typedTimes = typedTimesOf(spec.flags)
-		args, e.afterDash = splitAtDash(c, args)
-		return e.explainArguments(c, args, spec.run(c.Context(), args))
+		e.args, e.afterDash = splitAtDash(c, args)
+		return e.explainArguments(c, e.args, spec.run(c.Context(), e.args))
 	}
-	var own []config.Field
+	own := slices.Concat(config.Fields(&e.forceFlag), config.Fields(&e.holesFlag))
 	if spec.flags != nil {
-		own = config.Fields(spec.flags)
+		own = append(config.Fields(spec.flags), own...)
 		config.SetDefaults(own)
 	}
 	if slices.Contains(spec.groups, fileGroup) { // The command accepts capture files in place of recordings.
@@ -161,8 +162,14 @@ func prepare(e *env, c *cobra.Command, spec command) error {
 	if spec.loadsItself {
 		return nil
 	}
-	if err := e.setUp(c.Name()); err != nil || !spec.writes {
+	if err := e.setUp(c.Name()); err != nil {
 		return err
+	}
+	if file, ok := e.stdout.w.(*os.File); ok && !spec.isNode { // A shell may have redirected stdout to the disk of a capture.
+		e.stdout.w = e.cfg.Reserve().GuardStdout(file)
+	}
+	if !spec.writes {
+		return nil
 	}
 	return store.CheckOwner(e.cfg.ArchiveName())
 }

@@ -85,8 +85,8 @@ func flippable(t *testing.T) string {
 	noError(t, w.Close())
 	_, err = snapshot.Put(w.View(), 1001, strings.NewReader("the state of an application"), "officer")
 	noError(t, err)
-	noError(t, a.Hold(flipRef, "case 1", "officer"))
-	noError(t, a.Release(flipRef, "case closed", "officer"))
+	noError(t, a.Hold(flipRef, store.Hold{Reason: "case 1", By: "officer"}))
+	noError(t, a.EndHold(flipRef, store.Hold{Reason: "case 1"}, "closed", "officer"))
 	noError(t, a.Close())
 	return dir
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"path"
@@ -24,7 +23,7 @@ import (
 // uploaded, and the command fails if the upload does.
 type holdCommand struct {
 	*env
-	Reason reasonText `name:"reason" arg:"TEXT" help:"The reason, for the audit log."`
+	Reason reasonText `name:"reason" arg:"TEXT" help:"The reason, such as the name of the case. It tells holds apart, and goes into the audit log."`
 
 	isRelease bool
 }
@@ -41,16 +40,7 @@ func (c *holdCommand) complete(spec command) command {
 }
 
 func (c *holdCommand) run(ctx context.Context, names []string) error {
-	if slices.ContainsFunc(names, store.MeansTime) { // A name is a date or "latest".
-		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, names) })
-	}
-	return c.withNamed(names, func(a *store.Archive) error {
-		selection, err := c.loadRecordings(a, names)
-		if err != nil {
-			return err
-		}
-		return forEach(ctx, c.env, selection.Views, func(v *store.View) error { return c.changeOne(ctx, v) })
-	})
+	return c.withArchive(func(a *store.Archive) error { return c.change(ctx, a, names) })
 }
 
 // A reasonText is a user's reason for the audit log.
@@ -67,36 +57,6 @@ func (r *reasonText) UnmarshalText(text []byte) error {
 
 func (r reasonText) isSet() bool { return strings.TrimSpace(string(r)) != "" }
 
-// changeOne holds or releases a recording that the user has named.
-func (c *holdCommand) changeOne(ctx context.Context, v *store.View) error {
-	a, ref := v.Archive(), v.Ref()
-	change := a.Hold
-	if c.isRelease {
-		change = a.Release
-	}
-	// ErrOnHold means that the hold exists already. It is uploaded nevertheless, because the first attempt may have failed at
-	// the upload.
-	changeErr := change(ref, string(c.Reason), who())
-	if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
-		return changeErr
-	}
-	info := v.Info()
-	state := "released"
-	if info.Hold != nil {
-		state = "on hold"
-	}
-	if info.Hold != nil && c.isRelease {
-		state = fmt.Sprintf("still on hold for %q", info.Hold.Reason)
-	}
-	if err := c.uploadHold(ctx, v); err != nil {
-		return fmt.Errorf("%v is %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
-	}
-	if changeErr != nil {
-		return changeErr
-	}
-	return c.printResult(info, func(io.Writer) { c.notef("%v is %s%s", ref, state, describePruned(info)) })
-}
-
 // describePruned says if a hold has come too late for some messages.
 func describePruned(i store.Info) string {
 	if i.Hold == nil || i.PrunedMessages == 0 {
@@ -109,7 +69,7 @@ func describePruned(i store.Info) string {
 // note: for a release when no bucket is configured, and for an archive that no longer uploads.
 func (c *holdCommand) uploadHold(ctx context.Context, v *store.View) error {
 	var err error
-	isHeld, hasBucket := v.Protection().Hold != nil, c.cfg.URL != ""
+	isHeld, hasBucket := v.Protection().IsHeld(), c.cfg.URL != ""
 	if isHeld || hasBucket {
 		err = bucket.UploadHold(ctx, v)
 	}
@@ -123,33 +83,40 @@ func (c *holdCommand) uploadHold(ctx context.Context, v *store.View) error {
 	return err
 }
 
-// A holdResult is an element of `hold DATE --json` and `release DATE --json`.
+// A holdResult is `hold --json` and `release --json`, for one recording.
 type holdResult struct {
 	store.Info             // after the command
 	Before     *store.Hold `json:"hold_before"`
+	Ended      store.Holds `json:"holds_ended,omitempty"`
 	Error      string      `json:"error,omitempty"`
 }
 
-// changeDay holds or releases each recording of a day. A failure does not stop the others.
-func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []string) error {
+// change holds or releases the named dates and recordings. A failure for one recording does not stop the others.
+func (c *holdCommand) change(ctx context.Context, a *store.Archive, names []string) error {
 	// A hold covers all that the date has: also the raw copies of single lines (WithCopies), and the recordings that count for
 	// no verdict (WithVoid). The date may have no recording yet (WithEmptyDays).
-	selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true, WithVoid: true, WithEmptyDays: true})
+	meansTime := slices.ContainsFunc(names, store.MeansTime)
+	selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: meansTime, WithVoid: true, WithEmptyDays: true})
 	if err != nil {
 		return err
 	}
-	changes, err := c.changeSelected(a, selection)
+	apply := retention.Hold
+	if c.isRelease {
+		apply = retention.Release
+	}
+	changes, err := apply(a, selection, string(c.Reason), who())
 	if err != nil {
 		return err
 	}
-	const isList = true // With --json, even a single result is printed as a list.
-	endList := c.collectResults(isList)
+	endList := c.collectResults(meansTime) // With --json, a date gives a list even if it has only one recording.
 	defer endList()
 	// The uploads come last, so that a slow bucket delays no hold.
 	emptyErr := c.finishEmptyDays(ctx, a, selection.Days)
-	err = forEach(ctx, c.env, selection.Views, func(v *store.View) error {
-		return c.finishChange(ctx, v, changes[slices.Index(selection.Views, v)])
-	})
+	var views []*store.View
+	for _, change := range changes {
+		views = append(views, change.View)
+	}
+	err = forEach(ctx, c.env, views, func(v *store.View) error { return c.finishChange(ctx, changes[slices.Index(views, v)]) })
 	return cmp.Or(err, emptyErr)
 }
 
@@ -159,12 +126,23 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 	if len(empty) == 0 {
 		return nil
 	}
-	state := "is on hold. It has no recording yet; the hold covers what is recorded, fetched or imported later."
-	if c.isRelease {
-		state = "is released. It has no recording."
+	dates, err := a.DateHolds()
+	if err != nil {
+		return err
 	}
 	for _, d := range empty {
-		c.notef("%s %s", path.Join(d.Channel, d.Date), state)
+		name := path.Join(d.Channel, d.Date)
+		var holds store.Holds
+		for _, h := range dates {
+			if h.Date == d.Date {
+				holds = holds.With(h.Hold())
+			}
+		}
+		if len(holds) == 0 {
+			c.notef("%s is released. It has no recording.", name)
+		} else {
+			c.notef("%s is on hold for %s. It has no recording yet; a hold covers what is recorded, fetched or imported later.", name, holds.Describe(name))
+		}
 	}
 	if err := bucket.UploadLog(ctx, a); err != nil {
 		return fmt.Errorf("this archive is changed, but its bucket is not: %w; %s", err, holdAdvice)
@@ -172,35 +150,15 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 	return nil
 }
 
-// changeSelected holds or releases the selected dates, and then their recordings. A date has a hold of its own, which covers
-// the recordings that it gains later. That is changed first, because a writer may add one meanwhile. The result has one change
-// for each of s.Views.
-func (c *holdCommand) changeSelected(a *store.Archive, s span.Selection) ([]retention.HoldChange, error) {
-	reason := string(c.Reason)
-	if !c.isRelease {
-		if err := retention.HoldDates(a, s, reason, who()); err != nil {
-			return nil, err
-		}
-		return retention.HoldDay(a, s.Views, reason, who()), nil
-	}
-	kept, err := retention.ReleaseDates(a, s, reason, who())
-	if err != nil {
-		return nil, err
-	}
-	for _, h := range kept {
-		c.notef("moldtape: %s stays on hold for %q, apart from the recordings that are released now", h.Name(), h.Reason)
-	}
-	return retention.ReleaseDay(a, s, reason, who()), nil
-}
-
-// finishChange uploads and prints the change of one recording of a day.
-func (c *holdCommand) finishChange(ctx context.Context, v *store.View, change retention.HoldChange) error {
+// finishChange uploads and prints the change of one recording.
+func (c *holdCommand) finishChange(ctx context.Context, change retention.HoldChange) error {
 	if change.Err == nil {
-		if err := c.uploadHold(ctx, v); err != nil {
-			change.Err = fmt.Errorf("its bucket does not show that: %w; %s", err, holdAdvice)
+		if err := c.uploadHold(ctx, change.View); err != nil {
+			change.Err = fmt.Errorf("%v is changed in this archive, but not in its bucket: %w; %s", change.View.Ref(), err, holdAdvice)
 		}
 	}
-	result := holdResult{Info: v.Info(), Before: change.Before}
+	result := holdResult{Info: change.View.Info(), Before: change.Before.First()}
+	result.Ended = slices.DeleteFunc(slices.Clone(change.Before), result.Holds.Has)
 	if change.Err != nil {
 		result.Error = change.Err.Error()
 	}
@@ -210,20 +168,15 @@ func (c *holdCommand) finishChange(ctx context.Context, v *store.View, change re
 
 // String returns the line for people.
 func (c holdResult) String() string {
-	var state string
+	name := c.Ref().String()
+	ended, left := c.Ended.Describe(name), c.Holds.Describe(name)+describePruned(c.Info)
 	switch {
-	case c.Hold != nil && c.Before != nil:
-		state = fmt.Sprintf("stays on hold for %q", c.Hold.Reason)
-	case c.Hold != nil:
-		state = "is on hold"
-	case c.Before != nil:
-		state = fmt.Sprintf("is released from the hold for %q", c.Before.Reason)
-	default:
-		state = "is not on hold"
+	case ended != "" && left != "":
+		return fmt.Sprintf("%s is released from the hold for %s, and stays on hold for %s", name, ended, left)
+	case ended != "":
+		return fmt.Sprintf("%s is released from the hold for %s", name, ended)
+	case left != "":
+		return fmt.Sprintf("%s is on hold for %s", name, left)
 	}
-	state += describePruned(c.Info)
-	if c.Error != "" {
-		state += ": " + c.Error
-	}
-	return fmt.Sprintf("%v %s", c.Ref(), state)
+	return name + " is not on hold"
 }

@@ -5,13 +5,16 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 
+	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // Commands print three kinds of output:
@@ -83,6 +86,21 @@ func (e *env) checkOutput(file string) error {
 		return usagef("--json and -o - both use stdout; want -o FILE")
 	}
 	return nil
+}
+
+// forceFlag is the flag of each command that writes data to --output.
+type forceFlag struct {
+	Force bool `name:"force" help:"Replace an output file that holds data."`
+}
+
+// userFiles returns the rules for the files that the command writes.
+func (e *env) userFiles() userfile.Rules {
+	inputs := slices.Concat(e.afterDash, e.cfg.InputFiles(), []string{e.configFile})
+	for _, arg := range e.args {
+		file, _, _ := importer.CutFile(arg)
+		inputs = append(inputs, file)
+	}
+	return userfile.Rules{Stdout: e.stdout, Force: e.Force, Inputs: inputs, Reserve: e.cfg.Reserve()}
 }
 
 // printEvent prints the start or the summary of a long-running command. It is

@@ -232,7 +232,8 @@ func TestACutCaptureFileIsNeverWhole(t *testing.T) {
 		for _, args := range [][]string{{"cat"}, {"export", "-o", "-"}, {"verify"}, {"show"}} {
 			archive := archiveDir(t)
 			out, _ := mustExit(t, code, archive, append(args, file)...)
-			if _, err := os.Stat(archive); err == nil || out == "" || strings.Contains(out, "\ncomplete") {
+			isRefused := code == 1 && args[0] == "export"
+			if _, err := os.Stat(archive); err == nil || (out == "") != isRefused || strings.Contains(out, "\ncomplete") {
 				t.Errorf("%v has created the archive, or printed:\n%s", args, out)
 			}
 		}
@@ -383,7 +384,7 @@ func TestADateHasItsOwnHeartbeats(t *testing.T) {
 	ds := []dgram{iexOf(1, 0, 1, "a"), iexOf(1, minute, 2, "b"), iexOf(1, 189*minute, 3), iexOf(1, 190*minute, 3), iexOf(1, 200*minute, 3, "c")}
 	archive, file := importWithHours(t, ds...), filepath.Join(t.TempDir(), "day.pcap")
 	for date, want := range map[string]int{tuesday: 3, "2016-09-14": 2} {
-		mustExit(t, 0, archive, "export", date, "-o", file)
+		mustExit(t, 0, archive, "export", date, "-o", file, "--force", "--allow-holes") // Neither day has its hours.
 		if got := len(readPackets(t, file)); got != want {
 			t.Errorf("%s has %d packets, want %d", date, got, want)
 		}

@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -117,18 +116,19 @@ func errUnread(unread []string) error {
 	return fmt.Errorf("%s may be a feed, but was not read; give each group its feed in --config, or select groups with `moldtape import --filter G:P`", term.Some(unread))
 }
 
-// checkFiles is called after a command has written its output. It fails if a capture file was cut or damaged, because the
-// output then lacks messages.
-func (e *env) checkFiles() error {
-	if len(e.files.faults) > 0 {
-		return fmt.Errorf("%w, because a capture file has a fault", inspect.ErrIncomplete)
-	}
-	return nil
+// withSource opens the archive while use runs. If the arguments are capture files, it imports them into a temporary archive
+// instead. In both cases, use gets the names of recordings. A damaged input fails the command; see judgeInputs.
+func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.Archive, names []string) error) error {
+	return e.openSource(ctx, s, func(a *store.Archive, names []string) error {
+		if err := use(a, names); err != nil {
+			return err
+		}
+		return e.judgeInputs()
+	})
 }
 
-// withSource opens the archive while use runs. If the arguments are capture files, it imports them into a temporary archive
-// instead. In both cases, use gets the names of recordings.
-func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.Archive, names []string) error) error {
+// openSource is withSource for a command that must judge its input before it writes anything.
+func (e *env) openSource(ctx context.Context, s sourceNames, use func(a *store.Archive, names []string) error) error {
 	framing, err := framingOfFiles(e.cfg, e.fileFlags.Feed)
 	if err != nil {
 		return err
@@ -199,8 +199,9 @@ const otherFolder = "set TMPDIR to a folder with more space, or run `moldtape im
 // readTemporarily is importInto for a temporary archive in dir. It adds advice about the space and the time that this takes.
 func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (*store.Archive, []string, error) {
 	needed := importer.ArchiveSize(job.files)
-	if space := store.SpaceOf(dir); space != nil && space.FreeBytes < needed {
-		e.notef("note: reading this may need %s in %s, which has %s free; %s", term.Bytes(needed), os.TempDir(), term.Bytes(space.FreeBytes), otherFolder)
+	if space := store.SpaceOf(dir, e.cfg.Reserve().On(dir)); space != nil && space.FreeBytes < needed+space.ReserveBytes {
+		spare := space.FreeBytes - min(space.FreeBytes, space.ReserveBytes)
+		e.notef("note: reading this may need %s in %s, which can spare %s; %s", term.Bytes(needed), os.TempDir(), term.Bytes(spare), otherFolder)
 	}
 	isLong := needed >= longRead
 	job.isTemporary = true
@@ -208,7 +209,7 @@ func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (
 	job.skipsLastSeal = isLong && !job.showsStorage
 	a, names, err := e.importInto(ctx, dir, job)
 	if errors.Is(err, store.ErrDiskFull) {
-		return nil, nil, fmt.Errorf("%w; %s", err, otherFolder)
+		return nil, nil, fmt.Errorf("%w; %s; if nothing records to this disk, add --set min_free=0", err, otherFolder)
 	}
 	if err == nil && isLong {
 		e.notef("Each command reads the file anew. After `moldtape import`, name the recording instead, and the command begins at once.")
@@ -276,10 +277,9 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 	endBar := sync.OnceFunc(end)
 	defer endBar()
 	named, lines := namedChannels(e.cfg)
-	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Log: e.log, By: who()}
+	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Log: e.log, By: who(), Reserve: e.cfg.Reserve()}
 	cfg.Open = func() (*store.Archive, error) {
-		// The archive reserves no free space. MinFree is 1 byte, because 0 would select the default.
-		options := store.Options{Batch: true, Temporary: job.isTemporary, MinFree: 1, Log: e.log}
+		options := store.Options{Batch: true, Temporary: job.isTemporary, MinFree: cfg.Reserve.On(dir), Log: e.log}
 		if job.isTemporary { // The command reports a failure. The log would promise retries, although the archive is deleted.
 			options.Log = slog.New(slog.DiscardHandler)
 		}

@@ -309,7 +309,7 @@ func TestTimeOfDayNeverMeansAnotherDayOfALongRecording(t *testing.T) {
 		{"S", "09:30", "16:00", 2, ""},
 		{"other/2016-09-15", "09:30", "16:00", 0, ""},
 		{"2016-09-15", "09:30", "16:00", 1, ""},
-		{"c/yesterday", "09:30", "16:00", 0, "2016-09-17 09:30:00 UTC to 2016-09-17 16:00"},
+		{"c/yesterday", "09:30", "16:00", 1, `(?s)2016-09-17 09:30:00 UTC to 2016-09-17 16:00.*\ncomplete`}, // That day is years old.
 	} {
 		out, _ := mustExit(t, c.code, archive, "verify", c.name, "--strict", "--tz", "UTC", "--from-time", c.from, "--to-time", c.to)
 		wantMatch(t, out, c.period)

@@ -23,8 +23,7 @@ import (
 
 // ArchiveName returns the directory or the URL of the archive.
 func (c *Config) ArchiveName() string {
-	fromEnvironment := os.Getenv("MOLDTAPE_ARCHIVE")
-	return cmp.Or(c.Archive, fromEnvironment, "archive")
+	return cmp.Or(c.Archive, c.archiveOfShell, "archive")
 }
 
 // InBucket reports whether the archive is a bucket.

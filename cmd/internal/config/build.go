@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // This file turns checked keys into the options of the packages that do the work: the store, retention, admission of
@@ -29,21 +30,28 @@ import (
 // names the key. c.Defaults has the keys that apply to every channel.
 
 // StoreOptions returns the options of a capture's archive.
-func (s *Storage) StoreOptions() store.Options {
+func (c *Config) StoreOptions() store.Options {
+	s := &c.Storage
 	// The store reads 0 as its default, so an explicit 0 becomes the nearest value.
 	const never = 100 * 365 * 24 * time.Hour
 	o := store.Options{
 		Sync: max(s.Sync, time.Nanosecond), SegmentSize: int64(s.SegmentSize),
-		SegmentTime: cmp.Or(s.SegmentTime, never), QueueBytes: int64(s.QueueBytes),
+		SegmentTime: cmp.Or(s.SegmentTime, never), QueueBytes: int64(s.QueueBytes), MinFree: c.Reserve().MinFree,
 	}
 	if s.MaxBytes > 0 {
 		// The journal grows to SegmentSize, and counts against max_bytes. A quarter of that limit leaves room for segments.
 		o.SegmentSize = min(o.SegmentSize, max(int64(s.MaxBytes)/4, store.MinSegmentSize))
 	}
-	if s.MinFree != nil {
-		o.MinFree = max(int64(*s.MinFree), 1) // min_free: 0 becomes 1 byte, because 0 would select the default of up to 1 GiB.
-	}
 	return o
+}
+
+// Reserve returns the free space that a command leaves.
+func (c *Config) Reserve() userfile.Reserve {
+	r := userfile.Reserve{Archive: c.ArchiveName()}
+	if c.MinFree != nil {
+		r.MinFree = max(int64(*c.MinFree), 1) // min_free: 0 becomes 1 byte, because 0 would select the default of up to 1 GiB.
+	}
+	return r
 }
 
 // Retention returns what a capture deletes, and false if it deletes nothing.

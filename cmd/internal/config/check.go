@@ -6,13 +6,13 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 const maxChannels = 512 // of one node
@@ -129,11 +129,11 @@ func (c checker) checkChannels() (faults Faults) {
 
 // warnOfLimits warns of limits that probably have a wrong unit, or none.
 func (c checker) warnOfLimits() {
-	if c.Keep > 0 && c.Keep < 24*time.Hour {
+	if c.Keep > 0 && c.Keep < retention.UsualKeep {
 		const text = ": %v keeps less than one day; m means minutes, so write months as days, such as 180d"
 		c.Warnings = append(c.Warnings, c.faultf("keep", text, c.Keep))
 	}
-	if c.MaxBytes > 0 && c.MaxBytes < 1e9 {
+	if c.MaxBytes > 0 && c.MaxBytes < retention.UsualMaxBytes {
 		const text = ": %d bytes are less than 1GB, and keep very little; check the unit, as in 500GB"
 		c.Warnings = append(c.Warnings, c.faultf("max_bytes", text, int64(c.MaxBytes)))
 	}

@@ -104,6 +104,7 @@ type Config struct {
 
 	isFileOfOtherNode bool // The file has channels, but the command does not run them.
 	logins            []fileLogin
+	archiveOfShell    string // $MOLDTAPE_ARCHIVE
 }
 
 // Common are the keys of all commands.
@@ -112,6 +113,7 @@ type Common struct {
 	Zone      Zone   `name:"tz" help:"The time zone of typed times and of tables. The default is the system's."`
 	LogLevel  string `name:"log_level" default:"info" oneof:"debug|info|warn|error" help:"The lowest level that is logged."`
 	LogFormat string `name:"log_format" default:"text" oneof:"text|json" help:"The format of the log on stderr."`
+	MinFree   *Size  `name:"min_free" help:"Leave this much of the disk free. A capture pauses, and other commands fail. The default is 1GiB, or 5 % of a small disk."`
 }
 
 // Storage are the keys that control how a capture writes its archive.
@@ -119,7 +121,6 @@ type Storage struct {
 	Sync        time.Duration `name:"sync" default:"50ms" help:"Sync received messages to disk within this time."`
 	SegmentSize Size          `name:"segment_size" default:"1280MiB" range:"16KiB.." help:"Seal the journal when it has this size."`
 	SegmentTime time.Duration `name:"segment_time" default:"1h" help:"Seal the journal when it has this age. With 0, only the size counts."`
-	MinFree     *Size         `name:"min_free" help:"Pause storing below this free space. The default is 1GiB, or 5 % of a small disk."`
 	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
 	Keep        time.Duration `name:"keep" range:"1ms.." help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size. Give each line a source= first."`

@@ -147,7 +147,12 @@ func (f Field) shown(text string) string {
 }
 
 // Set parses and checks one value. The error names the accepted form.
-func (f Field) Set(text string) error {
+func (f Field) Set(text string) (err error) {
+	if f.isPath() {
+		if text, err = expandHome(text); err != nil {
+			return err
+		}
+	}
 	v, err := f.parse(text)
 	if err != nil {
 		return err

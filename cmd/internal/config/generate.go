@@ -99,7 +99,6 @@ func (d *draft) receivable(found []importer.FoundChannel) (channels []importer.F
 func (d *draft) writeNode(c *Config) {
 	d.linef("# Start the node with:  moldtape capture --config node.yaml")
 	d.linef("# The keys in comments are examples of what a capture file cannot show. Fill them in.")
-	d.linef("# A line receives only its source= hosts. Add the venue's standby hosts, or a failover to them is not recorded.")
 	if c.Archive != "" {
 		d.linef("archive: %q", c.Archive)
 	} else {
@@ -181,11 +180,11 @@ func (d *draft) writeChannel(name string, c importer.FoundChannel) {
 	}
 }
 
+// writeLine names the senders only in a comment. A sample lacks the venue's standby hosts, so source= would lose the feed at a failover.
 func (d *draft) writeLine(found importer.FoundLine) {
-	line := capture.Line{Addr: found.Addr, Senders: found.Senders}
-	if len(line.Senders) > maxSources {
-		d.linef("      # This line has too many senders for source=, so it receives every host.")
-		line.Senders = nil
+	line := capture.Line{Addr: found.Addr}
+	if n := len(found.Senders); 0 < n && n <= maxSources {
+		d.linef("      # To shut out other senders, list the venue's standby hosts too: %v,source=STANDBY", capture.Line{Addr: found.Addr, Senders: found.Senders})
 	}
 	if line.IsUnicast() {
 		d.linef("      # This address must be one of the host. On a mirror port, add ,tap.")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -164,6 +165,10 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 		if err := c.override(command, o); err != nil {
 			return nil, Faults{place{}.fault(o.Key, o.Flag+err.Error())}
 		}
+	}
+	var err error
+	if c.archiveOfShell, err = expandHome(os.Getenv("MOLDTAPE_ARCHIVE")); err != nil && c.Archive == "" {
+		return nil, Faults{{Path: "archive", Text: "MOLDTAPE_ARCHIVE: " + err.Error()}}
 	}
 	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed the key feed.
 		return nil, faults.err()

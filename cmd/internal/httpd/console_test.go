@@ -81,7 +81,7 @@ func TestPageIsProtectedAndRevalidated(t *testing.T) {
 func TestAnswersAndErrors(t *testing.T) {
 	a := archiveOf(t, 4, "c/S", "hidden/SECRET")
 	for _, v := range a.Resident().Views() {
-		if err := a.Hold(v.Ref(), "case 7", "ann"); err != nil {
+		if err := a.Hold(v.Ref(), store.Hold{Reason: "case 7", By: "ann"}); err != nil {
 			t.Fatal(err)
 		}
 	}

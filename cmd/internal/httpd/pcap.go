@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // This file serves /pcap, with which a user of the console downloads the packets of a short period.
@@ -81,7 +82,7 @@ func writePcap(ctx context.Context, v *store.View, period report.Window, out io.
 		return refusal{fmt.Errorf("%v has no message in this period", v.Ref()), http.StatusNotFound}
 	}
 	_, err = export.Export(ctx, v, export.Config{
-		File: "-", Stdout: out, Format: capfile.Pcap, Range: seqs, AllowHoles: true, Progress: func(_, _ uint64) {},
+		File: "-", Files: userfile.Rules{Stdout: out}, Format: capfile.Pcap, Range: seqs, AllowHoles: true, Progress: func(_, _ uint64) {},
 		Since: moldcast.StampOf(period.From), Until: moldcast.StampOf(period.To),
 	})
 	return err

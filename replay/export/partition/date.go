@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 // A Source describes the messages of one channel and date from which a file was made.
@@ -187,7 +187,7 @@ func (d *Date) Commit() error {
 		return err
 	}
 	d.table.known[d.dir] = d.record
-	return capfile.SyncFolder(d.table.dir)
+	return userfile.SyncFolder(d.table.dir)
 }
 
 // writeRecord also syncs the folder of the date, and so the names of the channels' folders.
@@ -196,7 +196,8 @@ func (d *Date) writeRecord() error {
 	d.record.Definition = d.table.definition
 	d.record.Zone = zone
 	maps.DeleteFunc(d.record.Channels, func(channel string, _ Source) bool { return !slices.Contains(d.added, channel) && !d.has(channel) })
-	out, err := capfile.Create(filepath.Join(d.next, recordName), nil)
+	small := userfile.Rules{Force: true, MinFree: 1} // The tables have passed the reserve of the command.
+	out, err := small.Create(filepath.Join(d.next, recordName))
 	if err != nil {
 		return err
 	}
@@ -239,7 +240,7 @@ func linkMissing(from, to string) error {
 			return err
 		}
 	}
-	return capfile.SyncFolder(to)
+	return userfile.SyncFolder(to)
 }
 
 // isUnsupported reports whether the file system has refused a hard link or an exchange as such. NFS has no exchange.
@@ -261,7 +262,7 @@ func (d *Date) moveEach() error {
 		if err := os.Rename(filepath.Join(d.next, name), target); err != nil {
 			return err
 		}
-		if err := capfile.SyncFolder(filepath.Dir(target)); err != nil {
+		if err := userfile.SyncFolder(filepath.Dir(target)); err != nil {
 			return err
 		}
 	}

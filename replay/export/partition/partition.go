@@ -26,8 +26,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 const (
@@ -49,6 +49,9 @@ type Definition struct {
 	// These are compared only if both sides have them.
 	Zone    string   `json:"zone,omitempty"` // in which a date ends at midnight, if a channel has no trading hours
 	Columns []string `json:"columns,omitempty"`
+
+	// HasFixedColumns says that the columns do not depend on the feed. Dates may then differ only by those that a release has added.
+	HasFixedColumns bool `json:"-"`
 }
 
 // admit returns an error if the files of d cannot join those of a date in the folder dir.
@@ -58,7 +61,7 @@ func (d Definition) admit(dir string, old Definition) error {
 		return fmt.Errorf("%s was written with `%s`, and not `%s`; %w, so repeat those flags, or choose another folder", dir, old.Flags, d.Flags, ErrOtherTable)
 	case d.Zone != "" && old.Zone != "" && d.Zone != old.Zone:
 		return fmt.Errorf("%s ends at midnight in %s, and not in %s; %w, so use --tz %[2]s, or choose another folder", dir, old.Zone, d.Zone, ErrOtherTable)
-	case d.Columns != nil && old.Columns != nil && !slices.Equal(d.Columns, old.Columns):
+	case !d.HasFixedColumns && d.Columns != nil && old.Columns != nil && !slices.Equal(d.Columns, old.Columns):
 		return fmt.Errorf("its columns differ from those of %s; %w, so give each feed or schema its own folder, and name its channels", dir, ErrOtherTable)
 	}
 	return nil
@@ -235,5 +238,5 @@ func makeWorkFolder(dir string) (string, error) {
 	if os.Rename(inside, beside) != nil { // The parent is another file system, or not ours.
 		return inside, nil
 	}
-	return beside, capfile.SyncFolder(filepath.Dir(dir)) // dir itself may be new.
+	return beside, userfile.SyncFolder(filepath.Dir(dir)) // dir itself may be new.
 }

@@ -26,6 +26,11 @@ func (d Dir) IsForeign() (bool, error) {
 	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
 }
 
+// IsArchive reports whether the root is an archive, or a backup of one.
+func (d Dir) IsArchive() bool {
+	return !d.Missing(RecordingsDir) && (!d.Missing(AuditFile) || !d.Missing(IdentityFile))
+}
+
 // CreateRoot creates the root with its parents, durably, and the directories in it. New ones get the mode.
 func (d Dir) CreateRoot(mode fs.FileMode) error {
 	if err := d.CheckOwner(); err != nil {

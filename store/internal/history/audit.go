@@ -32,7 +32,7 @@ type AuditEvent string
 const (
 	AuditPrune           AuditEvent = "prune"
 	AuditHold            AuditEvent = "hold"
-	AuditRelease         AuditEvent = "release"
+	AuditRelease         AuditEvent = "release" // the last hold of a recording ends
 	AuditRepair          AuditEvent = "repair"
 	AuditSnapshot        AuditEvent = "snapshot"
 	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
@@ -52,10 +52,11 @@ const (
 
 // These events say what retention must keep.
 const (
-	AuditHoldDate    AuditEvent = "hold_date" // FirstDate of Channel is on hold, with the recordings that it gains later
-	AuditReleaseDate AuditEvent = "release_date"
-	AuditLimits      AuditEvent = "limits"      // a node applies these Limits from now on
-	AuditLimitsWait  AuditEvent = "limits_wait" // a node delays these Limits, because they would delete much
+	AuditHoldDate    AuditEvent = "hold_date"    // FirstDate of Channel is on hold, with the recordings that it gains later
+	AuditReleaseDate AuditEvent = "release_date" // the last hold of a date ends
+	AuditHoldEnded   AuditEvent = "hold_ended"   // one of several holds of a recording or a date ends
+	AuditLimits      AuditEvent = "limits"       // a node applies these Limits from now on
+	AuditLimitsWait  AuditEvent = "limits_wait"  // a node delays these Limits, because they would delete much
 )
 
 // Limits say when the retention of a node deletes recordings: by their age, or by the size of all. Zero means no limit.
@@ -100,7 +101,8 @@ func (e AuditEvent) ChangesHours() bool { return e == AuditHours || e == AuditHo
 
 // IsDecision reports whether an event has an effect on what must be kept: trading hours, holds and the limits of retention.
 func (e AuditEvent) IsDecision() bool {
-	return e.ChangesHours() || slices.Contains([]AuditEvent{AuditHold, AuditRelease, AuditHoldDate, AuditReleaseDate, AuditLimits, AuditLimitsWait}, e)
+	others := []AuditEvent{AuditHold, AuditRelease, AuditHoldDate, AuditReleaseDate, AuditHoldEnded, AuditLimits, AuditLimitsWait}
+	return e.ChangesHours() || slices.Contains(others, e)
 }
 
 // An AuditEntry is one line of the audit log. Its Event decides which of the other fields are set; cmd/manual/15-format.md
@@ -132,6 +134,9 @@ type AuditEntry struct {
 	Until  moldcast.Stamp `json:"until,omitempty"` // the beginning of the next date
 	Limits Limits         `json:"limits,omitzero"`
 
+	Of   string `json:"of,omitempty"`   // see Hold.Of
+	Ends *Hold  `json:"ends,omitempty"` // the hold that a release ends
+
 	Log string `json:"-"` // in a bucket, the ID of the archive whose log has the entry
 
 	// Recordings must stay the last member, because WithoutRecordings cuts the line there.
@@ -153,13 +158,6 @@ func (e AuditEntry) RestoresLog() bool { return e.Event == AuditDamage && e.File
 // Settles reports whether e ends a fault. Its SHA256 is then the ID of that fault.
 func (e AuditEntry) Settles() bool { return e.Event == AuditAcknowledged || e.Event == AuditAccepted }
 
-// A Hold is a legal hold. It says why nothing of a recording may be removed.
-type Hold struct {
-	Reason string    `json:"reason"`
-	By     string    `json:"by,omitempty"`
-	Time   time.Time `json:"time"`
-}
-
 // BreaksOf returns the breaks of the audit log that c has read. It marks those that one of the entries has acknowledged.
 func (c *Chain) BreaksOf(entries []AuditEntry) []Break {
 	for _, e := range entries {
@@ -168,19 +166,6 @@ func (c *Chain) BreaksOf(entries []AuditEntry) []Break {
 		}
 	}
 	return c.Breaks
-}
-
-// Holds maps the name of a recording to its hold.
-type Holds map[string]*Hold
-
-// Apply places or releases the hold of a name, if e is such an entry.
-func (h Holds) Apply(name string, e AuditEntry) {
-	switch e.Event {
-	case AuditHold:
-		h[name] = &Hold{Reason: e.Reason, By: e.By, Time: e.Time}
-	case AuditRelease:
-		delete(h, name)
-	}
 }
 
 // ReadLines visits the entries of the audit log that begin at some offsets. It fails unless each one is intact.

@@ -17,7 +17,7 @@ import (
 )
 
 // This file has the manifest of a recording: the log in its folder that lists its segments, with their uploads and removals,
-// and its hold and snapshots. A reader learns all about a recording from it without opening a segment.
+// and its holds and snapshots. A reader learns all about a recording from it without opening a segment.
 //
 // A segment is an immutable file of messages, and a hold forbids deleting the recording. Each line has the hash of the line
 // before. Follow reads the new lines, and its Chain keeps the offset and the breaks: the places where a line is damaged or missing.
@@ -28,7 +28,8 @@ type Entry struct {
 	Sealed          *segment.Info `json:"sealed,omitempty"`
 	Removed         *segment.Info `json:"removed,omitempty"`
 	Hold            *Hold         `json:"hold,omitempty"`
-	Released        bool          `json:"released,omitempty"`
+	HoldEnded       *Hold         `json:"hold_ended,omitempty"` // one of several
+	Released        bool          `json:"released,omitempty"`   // no hold is left
 	Snapshot        *Snapshot     `json:"snapshot,omitempty"`
 	SnapshotRemoved moldcast.Seq  `json:"snapshot_removed,omitempty"`
 	Acknowledged    string        `json:"acknowledged,omitempty"` // the Break.ID of a line that a repair has dealt with
@@ -91,7 +92,7 @@ type Manifest struct {
 	Removed   map[uint64]bool
 	Uploads   map[uint64]*Upload         // also of segments whose line is lost
 	Snapshots map[moldcast.Seq]*Snapshot // the value is nil for a removed snapshot
-	Hold      *Hold
+	Holds     Holds
 	Found     []verdict.Fault
 	FoundAt   time.Time
 
@@ -141,8 +142,12 @@ func (m *Manifest) apply(e Entry) {
 		m.Removed[e.Removed.Number] = true
 	case e.Uploaded != nil:
 		m.Uploads[e.Uploaded.Number] = e.Uploaded
-	case e.Hold != nil || e.Released:
-		m.Hold = e.Hold
+	case e.Hold != nil:
+		m.Holds = m.Holds.With(*e.Hold)
+	case e.HoldEnded != nil:
+		m.Holds = m.Holds.Without(*e.HoldEnded)
+	case e.Released:
+		m.Holds = nil
 	case e.Snapshot != nil:
 		m.Snapshots[e.Snapshot.Seq] = e.Snapshot
 	case e.SnapshotRemoved != 0:
@@ -226,11 +231,27 @@ func (m *Manifest) ChangesTo(wanted *Manifest) (lines []Entry) {
 			lines = append(lines, Entry{Snapshot: s})
 		}
 	}
-	if !reflect.DeepEqual(m.Hold, wanted.Hold) {
-		lines = append(lines, Entry{Hold: wanted.Hold, Released: wanted.Hold == nil})
-	}
+	lines = append(lines, holdChanges(m.Holds, wanted.Holds)...)
 	if len(m.Found) > 0 {
 		lines = append(lines, Entry{Found: &Found{}})
+	}
+	return lines
+}
+
+// holdChanges returns the lines that turn some holds into the wanted ones.
+func holdChanges(holds, wanted Holds) (lines []Entry) {
+	if len(wanted) == 0 && len(holds) > 0 {
+		return []Entry{{Released: true}}
+	}
+	for _, h := range wanted {
+		if !holds.Has(h) {
+			lines = append(lines, Entry{Hold: &h})
+		}
+	}
+	for _, h := range holds {
+		if !wanted.Has(h) {
+			lines = append(lines, Entry{HoldEnded: &h})
+		}
 	}
 	return lines
 }

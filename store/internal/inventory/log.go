@@ -34,7 +34,7 @@ import (
 // that is neither sealed nor present was deleted, and the Log knows whose messages it held. A Log belongs to one goroutine.
 type Log struct {
 	Recordings map[string]*Recorded // by name
-	Holds      history.Holds
+	Holds      history.HoldsByName
 	Settled    Settled
 	Targets    map[string]bool // the URLs to which segments were uploaded
 	IsPatch    bool            // the log belongs to one repair of a bucket, and not to a node
@@ -111,7 +111,7 @@ const noEntryYet = math.MaxInt64
 // NewLog returns the sum of no entries.
 func NewLog() *Log {
 	return &Log{
-		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
+		Recordings: map[string]*Recorded{}, Holds: history.HoldsByName{}, Settled: Settled{}, Targets: map[string]bool{},
 		firstPosition: noEntryYet, unsealed: map[uint64][]opened{}, lastHashOf: map[string]string{}, mentioned: map[disk.Ref]bool{},
 		isDamaged: map[string]bool{},
 	}
@@ -148,7 +148,7 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		r.Pruned[number] = true
 	case history.AuditRestore:
 		delete(r.Pruned, number)
-	case history.AuditHold, history.AuditRelease, history.AuditSnapshot:
+	case history.AuditHold, history.AuditRelease, history.AuditHoldEnded, history.AuditSnapshot:
 		r.HasActions = true
 	case history.AuditAcknowledged, history.AuditAccepted: // Here SHA256 is the ID of the fault that has ended.
 		l.Settled[e.SHA256] = append(slices.Clip(l.Settled[e.SHA256]), e.Session)

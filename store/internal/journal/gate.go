@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // Errors of Gate.Admit.
 var (
 	ErrBusy     = errors.New("the disk is too slow: the write buffer is full")
-	ErrDiskFull = errors.New("the disk is full")
+	ErrDiskFull = disk.ErrDiskFull
 	ErrClosed   = errors.New("the archive or recording is closed")
 )
 

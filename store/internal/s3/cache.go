@@ -13,7 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 const (
@@ -33,8 +36,9 @@ type Cache struct {
 	memory *lru.Cache[string, *cachedChunk]
 	warn   sync.Once
 
-	mu   sync.Mutex // held while a file is written
-	room int64      // bytes that may be written before the next trim removes old files
+	mu    sync.Mutex // held while a file is written
+	room  int64      // bytes that may be written before the next trim removes old files
+	guard disk.Guard
 }
 
 // NewCache returns a cache of at most size bytes below dir. Each further process that shares the directory can exceed that by
@@ -43,6 +47,7 @@ func NewCache(dir string, size int64, log *slog.Logger) *Cache {
 	c := &Cache{log: log}
 	if dir != "" {
 		c.dir = filepath.Join(dir, "chunks")
+		c.guard.Dir = disk.Dir{FS: vfs.Default, Root: c.dir}
 	}
 	c.Resize(size)
 	c.memory, _ = lru.New[string, *cachedChunk](chunksInMemory) // It fails only for sizes below 1.
@@ -154,6 +159,9 @@ func (c *Cache) write(name string, data []byte) error {
 		}
 		c.room = max(size, limit/8)
 		c.trim(limit - c.room)
+	}
+	if c.guard.Claim(int(size)) != nil { // The chunk can be fetched again, unlike what a capture would lose.
+		return nil
 	}
 	c.room -= size
 	return os.WriteFile(filepath.Join(c.dir, name), binary.BigEndian.AppendUint32(slices.Clip(data), crc32.ChecksumIEEE(data)), 0o600)

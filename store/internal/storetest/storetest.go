@@ -297,7 +297,7 @@ func killedSample() *Disk {
 	a := d.Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1, 1001)
-	Check(a.Hold(Day1, "case 7", "test"))
+	Check(a.Hold(Day1, store.Hold{Reason: "case 7", By: "test"}))
 	AddSegment(a, Day1, 1001, 2001)
 	Must(snapshot.Put(Must(a.LoadOne(Day1, store.FilesOnly)), 5, strings.NewReader("state"), "test"))
 	r := Must(a.Record(Day1))
@@ -312,4 +312,17 @@ func killedSample() *Disk {
 // InMemory returns a recording as an archive has last read it, or nil. Unlike Archive.LoadOne, it does not read it again.
 func InMemory(a *store.Archive, ref store.Ref) *store.View {
 	return store.Recordings{Views: a.Resident().Views()}.View(ref)
+}
+
+// Release ends the oldest hold of a recording.
+func Release(a *store.Archive, ref store.Ref) error {
+	v, err := a.LoadOne(ref, store.OwnLines)
+	if err != nil {
+		return err
+	}
+	var oldest store.Hold
+	if h := v.Protection().Holds.First(); h != nil {
+		oldest = *h
+	}
+	return a.EndHold(ref, oldest, "closed", "test")
 }

@@ -114,7 +114,7 @@ function diskBar({size_bytes: size, free_bytes: free, reserve_bytes: reserve}, a
  */
 function recordingsCard(recordings, chain) {
   const matching = recordings.filter(r => {
-    const words = [r.name, r.state, r.verdict, evidenceWord(r, chain), dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`];
+    const words = [r.name, r.state, r.verdict, evidenceWord(r, chain), dateTime(r.first_time), ...(r.holds ?? []).map(h => `hold ${h.reason}`)];
     return words.join(' ').toLowerCase().includes(filter.toLowerCase());
   });
   const field = h('input', {
@@ -150,6 +150,6 @@ function recordingRow(r, chain) {
     [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
     number(r.messages),
     bytes(r.bytes_disk),
-    r.hold ? [r.hold.reason, sub(`since ${dateTime(r.hold.time)}`)] : '–',
+    r.holds?.flatMap(h => [h.reason, sub(`since ${dateTime(h.time)}`)]) ?? '–',
   );
 }

@@ -1,9 +1,8 @@
-package capfile
+package userfile
 
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -19,31 +18,34 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 )
 
-// An Output is a buffered file that appears under its name only when it is complete, so that a failed or interrupted export
+// A File is a buffered file that appears under its name only when it is complete, so that a failed or interrupted export
 // never leaves a file that looks whole. It is written under a temporary name until then. Call Commit when all is written,
 // and Discard in any case.
-type Output struct {
+type File struct {
 	io.Writer
 	compressor io.WriteCloser // writes to buffer; nil if there is none, or if it is closed
 	buffer     *bufio.Writer
 	name       string
+	rules      Rules
 	file       *os.File      // nil for stdout
 	temp       *scratch.File // holds file; nil for stdout, a device or a pipe
 }
 
-// Create opens an Output. The name "-" means stdout. A device or a pipe is written directly.
-func Create(name string, stdout io.Writer) (*Output, error) {
-	o, w := &Output{name: name}, stdout
+// Create opens a File. The name "-" means stdout. A device or a pipe is written directly.
+func (r Rules) Create(name string) (*File, error) {
+	f, w := &File{name: name, rules: r}, r.Stdout
 	if name != "-" {
-		if err := o.open(); err != nil {
-			// The inner error would name the temporary file.
-			return nil, fmt.Errorf("%s cannot be written: %w", name, errors.Unwrap(err))
+		if err := r.Check(name); err != nil {
+			return nil, err
 		}
-		w = o.file
+		if err := f.open(); err != nil {
+			return nil, unwritable(name, err)
+		}
+		w = r.Guard(f.file)
 	}
-	o.buffer = bufio.NewWriterSize(w, 1<<18)
-	o.Writer = o.buffer
-	return o, nil
+	f.buffer = bufio.NewWriterSize(w, 1<<18)
+	f.Writer = f.buffer
+	return f, nil
 }
 
 // CheckFolder returns an error if no file can be made in a folder. A command calls it before it spends time on its input.
@@ -52,8 +54,8 @@ func CheckFolder(dir string) error {
 }
 
 // CreateCompressed is like Create, but compresses on all cores if the name ends in .gz or .zst.
-func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
-	o, err := Create(name, stdout)
+func (r Rules) CreateCompressed(name string) (*File, error) {
+	f, err := r.Create(name)
 	if err != nil {
 		return nil, err
 	}
@@ -63,59 +65,58 @@ func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
 	const chunk = 1 << 20 // bytes that a worker compresses at a time
 	switch filepath.Ext(strings.ToLower(name)) {
 	case ".gz":
-		z := pgzip.NewWriter(o.Writer)
+		z := pgzip.NewWriter(f.Writer)
 		z.ModTime = time.Unix(0, 0)            // RFC 1952: no time is available.
 		_ = z.SetConcurrency(chunk, 2*workers) // This and zstd.NewWriter fail only for a wrong option.
-		o.compressor = z
+		f.compressor = z
 	case ".zst":
-		o.compressor, _ = zstd.NewWriter(o.Writer, zstd.WithEncoderConcurrency(workers), zstd.WithConcurrentBlocks(true), zstd.WithWindowSize(2*chunk))
+		f.compressor, _ = zstd.NewWriter(f.Writer, zstd.WithEncoderConcurrency(workers), zstd.WithConcurrentBlocks(true), zstd.WithWindowSize(2*chunk))
 	default:
-		return o, nil
+		return f, nil
 	}
-	o.Writer = o.compressor
-	return o, nil
+	f.Writer = f.compressor
+	return f, nil
 }
 
 // open opens a device or a pipe directly, and otherwise a temporary file. It follows a symbolic link, so that Commit
 // replaces the target and not the link.
-func (o *Output) open() (err error) {
-	if target, err := filepath.EvalSymlinks(o.name); err == nil {
-		o.name = target
+func (f *File) open() (err error) {
+	if target, err := filepath.EvalSymlinks(f.name); err == nil {
+		f.name = target
 	}
-	info, err := os.Stat(o.name)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err // A name that is too long must fail before the work.
-	}
-	if err == nil && !info.Mode().IsRegular() {
-		o.file, err = os.OpenFile(o.name, os.O_WRONLY, 0)
+	if info, statErr := os.Stat(f.name); statErr == nil && !info.Mode().IsRegular() {
+		f.file, err = os.OpenFile(f.name, os.O_WRONLY, 0)
 		return err
 	}
-	o.temp, err = scratch.Create(o.name)
+	f.temp, err = scratch.Create(f.name)
 	if err == nil {
-		o.file = o.temp.File
+		f.file = f.temp.File
 	}
 	return err
 }
 
 // Commit completes the file, syncs it and gives it its name.
-func (o *Output) Commit() error {
-	defer o.Discard()
-	if err := o.closeCompressor(); err != nil {
+func (f *File) Commit() error {
+	defer f.Discard()
+	if err := f.closeCompressor(); err != nil {
 		return err
 	}
-	if err := o.buffer.Flush(); err != nil {
+	if err := f.buffer.Flush(); err != nil {
 		return err
 	}
-	if o.file == nil { // stdout
+	if f.file == nil { // stdout
 		return nil
 	}
-	if o.temp == nil { // a device or a pipe
-		return o.file.Close()
+	if f.temp == nil { // a device or a pipe
+		return f.file.Close()
 	}
-	if err := o.temp.Keep(); err != nil {
+	if err := f.rules.Check(f.name); err != nil { // Another command may have written that file meanwhile.
 		return err
 	}
-	return SyncFolder(filepath.Dir(o.name))
+	if err := f.temp.Keep(); err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(f.name))
 }
 
 // SyncFolder makes the new names in a folder survive a power failure.
@@ -131,23 +132,23 @@ func SyncFolder(name string) error {
 	return nil
 }
 
-func (o *Output) closeCompressor() error {
-	z := o.compressor
+func (f *File) closeCompressor() error {
+	z := f.compressor
 	if z == nil {
 		return nil
 	}
-	o.compressor = nil
+	f.compressor = nil
 	return z.Close()
 }
 
 // Discard deletes an incomplete file. An earlier file of that name stays. After Commit, it does nothing.
-func (o *Output) Discard() {
-	if o.file != nil {
-		o.file.Close()
+func (f *File) Discard() {
+	if f.file != nil {
+		f.file.Close()
 	}
 	// This ends the compressor's goroutines. The file was closed first, so that the incomplete data gets no valid trailer.
-	_ = o.closeCompressor()
-	if o.temp != nil {
-		o.temp.Discard()
+	_ = f.closeCompressor()
+	if f.temp != nil {
+		f.temp.Discard()
 	}
 }

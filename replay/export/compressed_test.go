@@ -1,4 +1,4 @@
-package capfile_test
+package export
 
 import (
 	"bytes"
@@ -13,10 +13,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 func writeCompressed(name string, content []byte) error {
-	out, err := capfile.CreateCompressed(name, nil)
+	out, err := userfile.Rules{Force: true}.CreateCompressed(name)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package capfile_test
+package cli
 
 import (
 	"errors"
@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/store/userfile"
 )
 
 func TestSnapshotFileHoldsOnlyTheCompleteTransfer(t *testing.T) {
 	dir, stored := t.TempDir(), moldcast.Seq(0)
-	s := capfile.SnapshotFile{Name: filepath.Join(dir, "state"), MaxBytes: 5}
+	s := userfile.Snapshot{Name: filepath.Join(dir, "state"), MaxBytes: 5}
 	s.Stored = func(seq moldcast.Seq, _ uint64) error { stored = seq; return nil }
 	if s.Begin(1, 6) == nil {
 		t.Error("a snapshot above MaxBytes was accepted")
