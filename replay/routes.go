@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -165,6 +166,19 @@ func LinesOf(streams []Stream) (lines []netip.AddrPort) {
 		lines = append(lines, s.Lines...)
 	}
 	return lines
+}
+
+// MayReachProduction reports whether a replay sends to a group on which its messages were recorded, and on a named interface
+// that leads to other hosts.
+func MayReachProduction(streams []Stream, groups []netip.AddrPort, iface string) bool {
+	if ifi, err := net.InterfaceByName(iface); err != nil || ifi.Flags&net.FlagLoopback != 0 {
+		return false
+	}
+	isUsed := func(recorded string) bool {
+		group, err := netip.ParseAddrPort(recorded)
+		return err == nil && group.Addr().IsMulticast() && slices.Contains(groups, group)
+	}
+	return slices.ContainsFunc(streams, func(s Stream) bool { return slices.ContainsFunc(s.View.Groups(), isUsed) })
 }
 
 // silenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.

@@ -295,8 +295,9 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	if err != nil {
 		return err
 	}
-	if c.ToRecorded { // The groups of the servers may be production's, too.
-		if err := replay.CheckSilence(ctx, services.Groups(), c.cfg.Defaults.Interface, c.log); err != nil {
+	groups, iface := services.Groups(), c.cfg.Defaults.Interface // The groups of the servers may be production's, too.
+	if c.ToRecorded || replay.MayReachProduction(cfg.Streams, groups, iface) {
+		if err := replay.CheckSilence(ctx, groups, iface, c.log); err != nil {
 			return err
 		}
 	}

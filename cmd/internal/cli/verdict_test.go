@@ -447,8 +447,10 @@ func TestReadersFollowTheVerdictOnTheirRange(t *testing.T) {
 	}
 	for _, archive := range []string{unverified, dropped} {
 		for _, reader := range []string{"cat S", "export S -o -"} {
-			_, stderr := mustExit(t, 0, archive, strings.Fields(reader)...)
-			wantMatch(t, stderr, "in doubt: ")
+			for flag, code := range map[string]int{"": 1, " --allow-holes": 0} {
+				_, stderr := mustExit(t, code, archive, strings.Fields(reader+flag)...)
+				wantMatch(t, stderr, "in doubt: ")
+			}
 		}
 	}
 }

@@ -18,9 +18,6 @@ import (
 // "moldtape config generate" writes a configuration for the feeds that it finds in capture files. The result is meant to be
 // edited, so it is written as text, with comments and with examples of the keys that packets cannot show.
 
-// maxSources is the number of senders that Linux lets one socket join by default (igmp_max_msf).
-const maxSources = 10
-
 // Generated is a configuration for the feeds of capture files. It is the result of `config generate --json`.
 type Generated struct {
 	YAML     string   `json:"yaml"`
@@ -183,13 +180,18 @@ func (d *draft) writeChannel(name string, c importer.FoundChannel) {
 // writeLine names the senders only in a comment. A sample lacks the venue's standby hosts, so source= would lose the feed at a failover.
 func (d *draft) writeLine(found importer.FoundLine) {
 	line := capture.Line{Addr: found.Addr}
-	if n := len(found.Senders); 0 < n && n <= maxSources {
-		d.linef("      # To shut out other senders, list the venue's standby hosts too: %v,source=STANDBY", capture.Line{Addr: found.Addr, Senders: found.Senders})
-	}
 	if line.IsUnicast() {
 		d.linef("      # This address must be one of the host. On a mirror port, add ,tap.")
 	}
-	d.linef("      - %v", line)
+	var senders []string
+	for _, sender := range found.Senders {
+		senders = append(senders, sender.String())
+	}
+	if len(senders) == 0 {
+		d.linef("      - %v", line)
+	} else {
+		d.linef("      - %v # sent by %s", line, term.Some(senders))
+	}
 }
 
 // exampleServer returns the form of a channel's request server with what the files show of it, or "" if it can have none.

@@ -273,7 +273,7 @@ export interface Recording {
   bytes_disk: number;
   first_time: Time | null;
   last_time: Time | null;
-  hold: {reason: string; time: Time} | null;
+  holds?: {reason: string; time: Time}[];
   evidence?: {statement: number; signed: Time; stamped?: Time; unlisted: number};
   line_copy?: boolean;
   stranger?: boolean;

@@ -269,8 +269,8 @@ groups:
         expr: moldtape_problem{kind="limits_wait"}
         labels: {severity: critical}
         annotations:
-          summary: 'New limits will delete most of the archive on {{ $labels.instance }} within a day.'
-          action: Correct keep or max_bytes, and reload the node. If they are right, run `moldtape prune` with them.
+          summary: 'Retention will delete much of the archive on {{ $labels.instance }} within a day.'
+          action: Correct keep or max_bytes and reload the node, or delete the recording of a flood. If all is right, run `moldtape prune` with the same limits.
 
       - alert: MoldtapeDiskLow
         expr: moldtape_problem{kind="disk_low"}

@@ -58,7 +58,7 @@ function omittedHint({pruned, older, flawed}) {
 
 /** @param {api.Recording[]} recordings */
 function recordingTiles(recordings) {
-  const held = recordings.filter(r => r.hold).length;
+  const held = recordings.filter(r => r.holds).length;
   const incomplete = recordings.filter(r => r.tone === 'bad').length; // The node chooses the colour of each verdict.
   const unverified = recordings.filter(r => r.verdict === 'unverified').length;
   const size = sum(recordings, r => r.bytes_disk);
