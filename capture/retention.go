@@ -31,7 +31,11 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	guard := &retention.Guard{Rules: r.Rules, By: r.By}
 	var last retention.Report
 	for {
+		wasWaiting := guard.Waiting != nil
 		report, err := guard.Apply(ctx, archive)
+		if guard.Waiting != nil && !wasWaiting {
+			r.Log.Warn("retention waits", "why", guard.Waiting)
+		}
 		r.OnWait(guard.Waiting)
 		if report.ClockSteps > last.ClockSteps { // This is logged even if the run has failed later on.
 			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use `moldtape prune --before TIME`", "steps", report.ClockSteps)

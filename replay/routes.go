@@ -168,17 +168,21 @@ func LinesOf(streams []Stream) (lines []netip.AddrPort) {
 	return lines
 }
 
-// MayReachProduction reports whether a replay sends to a group on which its messages were recorded, and on a named interface
-// that leads to other hosts.
-func MayReachProduction(streams []Stream, groups []netip.AddrPort, iface string) bool {
-	if ifi, err := net.InterfaceByName(iface); err != nil || ifi.Flags&net.FlagLoopback != 0 {
-		return false
+// ProductionInterface returns the interface on which a replay sends a group that its messages were recorded on, or "" if
+// there is none that leads to other hosts. The argument iface is "" if the routing table decides.
+func ProductionInterface(streams []Stream, groups []netip.AddrPort, iface string) string {
+	for _, s := range streams {
+		for _, recorded := range s.View.Groups() {
+			group, _ := netip.ParseAddrPort(recorded)
+			if !group.Addr().IsMulticast() || !slices.Contains(groups, group) {
+				continue
+			}
+			if out := mcast.OutgoingInterface(iface, group.Addr()); out.Flags&net.FlagLoopback == 0 {
+				return out.Name
+			}
+		}
 	}
-	isUsed := func(recorded string) bool {
-		group, err := netip.ParseAddrPort(recorded)
-		return err == nil && group.Addr().IsMulticast() && slices.Contains(groups, group)
-	}
-	return slices.ContainsFunc(streams, func(s Stream) bool { return slices.ContainsFunc(s.View.Groups(), isUsed) })
+	return ""
 }
 
 // silenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.

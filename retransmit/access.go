@@ -21,7 +21,7 @@ type Access struct {
 
 // NewAccess admits the clients that admit.Networks selects. If users is nil, it accepts every login.
 func NewAccess(allow []netip.Prefix, users *Users) *Access {
-	return &Access{users: users, allow: admit.Networks(allow, users != nil), admitted: map[net.Conn]*recovery.Login{}}
+	return &Access{users: users, allow: admit.Networks(allow, users.HavePasswords()), admitted: map[net.Conn]*recovery.Login{}}
 }
 
 // Allows reports whether an address is in an allowed network.

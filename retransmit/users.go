@@ -84,6 +84,16 @@ func usersInFile(log *slog.Logger, read func() ([]user, error)) (*Users, error) 
 	return u, err
 }
 
+// HavePasswords reports whether nobody can log in without a password. The login of NYSE has none, and that of Cboe need not.
+// Such a login tells clients apart, but is no secret.
+func (u *Users) HavePasswords() bool {
+	if u == nil {
+		return false
+	}
+	list, _ := u.read() // While the file is wrong, nobody may log in.
+	return !slices.ContainsFunc(list, func(x user) bool { return x.hash == sha256.Sum256([]byte(x.salt)) })
+}
+
 func readHashes(file string) (list []user, err error) {
 	const form = "USER:SALT:HASH"
 	err = readLines(file, "lines "+form, func(line string) error {

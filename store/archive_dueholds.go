@@ -31,14 +31,6 @@ type Due struct {
 	IsBucketDown bool
 }
 
-// Err is nil unless a recording is due for a hold, or may be.
-func (d Due) Err(v *View) error {
-	if len(d.Holds[v]) > 0 {
-		return ErrOnHold
-	}
-	return d.Unknown[v]
-}
-
 // Place gives the recordings their holds. A failure does not stop the others.
 func (d Due) Place() (failure error) {
 	for v, holds := range d.Holds {
@@ -190,9 +182,9 @@ func (a *Archive) heldRedundant() ([]Info, error) {
 }
 
 // DueHolds finds the holds that some loaded recordings are due for. It may have to read a recording's first message from the
-// bucket, and so wait for one timeout. With isBucketDown it does not try that.
-func (a *Archive) DueHolds(views []*View, isBucketDown bool) (Due, error) {
-	s := holdSearch{Holds: map[*View]Holds{}, Unknown: map[*View]error{}, IsBucketDown: isBucketDown}
+// bucket, and so wait for one timeout. With skipsBucket it does not try that.
+func (a *Archive) DueHolds(views []*View, skipsBucket bool) (Due, error) {
+	s := holdSearch{Holds: map[*View]Holds{}, Unknown: map[*View]error{}, IsBucketDown: skipsBucket}
 	decisions, err := a.Decisions()
 	if err != nil {
 		return s.Due, err
@@ -213,10 +205,20 @@ func (a *Archive) DueHolds(views []*View, isBucketDown bool) (Due, error) {
 	return s.Due, nil
 }
 
+// CheckHolds returns an error if any hold covers the recording, or may do so, even if it is not placed on it yet.
+func (v *View) CheckHolds() error {
+	const skipsBucket = false
+	due, err := v.Archive().DueHolds([]*View{v}, skipsBucket)
+	if holds := v.Protection().Holds.With(due.Holds[v]...); len(holds) > 0 {
+		return fmt.Errorf("%v: %w for %s, so nothing is deleted; `moldtape release` ends a hold", v.ref, ErrOnHold, holds.Describe(v.name))
+	}
+	return cmp.Or(err, due.Unknown[v])
+}
+
 // PlaceDueHolds places the holds of DueHolds. It never waits for the bucket, because whoever deletes searches again.
 func (a *Archive) PlaceDueHolds(views []*View) error {
-	const isBucketDown = true
-	due, err := a.DueHolds(views, isBucketDown)
+	const skipsBucket = true
+	due, err := a.DueHolds(views, skipsBucket)
 	return errors.Join(err, due.Place())
 }
 

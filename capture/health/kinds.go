@@ -93,7 +93,7 @@ var Classes = []Class{
 	{NotStoring, Critical, 0, "the archive cannot be written", "received messages are not stored until you remove the cause"},
 	{DiskSlow, Critical, 0, "messages wait for the disk", "they are stored if the disk catches up in time"},
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
-	{LimitsWait, Critical, 0, "retention would delete most of the archive", "correct keep or max_bytes and reload, or shut out a flood with source=; if all is right, `moldtape prune` with the same limits applies them now"},
+	{LimitsWait, Critical, 0, "retention would delete most of the archive", "after a flood, stop its sender, and delete it with `moldtape prune RECORDING --reason TEXT`; else correct keep or max_bytes, and reload; if the limits are right, prune with them to end the wait"},
 	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route, and that source= names the sender; if the venue is closed, set the keys hours and holidays"},
 	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SUPPLIER` with a request server or another node; a capture may continue meanwhile"},
 	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SUPPLIER` with another node; if the venue was closed, correct the date with `moldtape hours`"},

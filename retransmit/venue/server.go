@@ -125,7 +125,7 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 	if cfg.Clock == nil {
 		cfg.Clock = mcast.NewClock()
 	}
-	cfg.Admit.Allow = admit.Networks(cfg.Admit.Allow, cfg.Users != nil)
+	cfg.Admit.Allow = admit.Networks(cfg.Admit.Allow, cfg.Users.HavePasswords())
 	return &Server{
 		Meter:  retransmit.NewMeter(retransmit.AddrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
 		access: retransmit.NewAccess(cfg.Admit.Allow, cfg.Users),
@@ -138,7 +138,7 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 // Review applies a reloaded configuration. It replaces Config.Admit, and closes the connections that would not be admitted
 // now.
 func (s *Server) Review(limits admit.Config) error {
-	limits.Allow = admit.Networks(limits.Allow, s.cfg.Users != nil)
+	limits.Allow = admit.Networks(limits.Allow, s.cfg.Users.HavePasswords())
 	s.SetLimits(limits)
 	return s.access.Review(limits.Allow)
 }

@@ -47,7 +47,7 @@ func TestALargeArchiveIsSignedAsIfEachRecordingWereLoaded(t *testing.T) {
 	fileOf := func(channel int, name string) string { return filepath.Join(dir, plant.Ref(channel, 9).File(name)) }
 	write(func(a *store.Archive) {
 		PruneOldest(a)
-		Check(a.Hold(plant.Ref(1, 9), "case", "test"))
+		Check(a.Hold(plant.Ref(1, 9), store.Hold{Reason: "case"}))
 		AddSegment(a, plant.Ref(2, 9), 5, 6)
 	})
 	Check(os.Remove(fileOf(3, disk.SegmentName(10))))

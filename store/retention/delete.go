@@ -30,16 +30,10 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 	if err != nil {
 		return r, err
 	}
-	const isBucketDown = false
-	due, err := a.DueHolds([]*store.View{v}, isBucketDown) // holds that cover it, such as one of its date, but are not placed on it yet
-	if err != nil {
+	if err := v.CheckHolds(); err != nil {
 		return r, err
 	}
-	switch holds := v.Protection().Holds.With(due.Holds[v]...); {
-	case len(holds) > 0:
-		return r, fmt.Errorf("%v is on hold for %s, so nothing is deleted; `moldtape release` ends a hold", d.Ref, holds.Describe(d.Ref.String()))
-	case due.Unknown[v] != nil:
-		return r, due.Unknown[v]
+	switch {
 	case v.Activity().Writing:
 		return r, fmt.Errorf("%v is being recorded, so nothing is deleted; repeat the command after its end", d.Ref)
 	case len(r.Locked) > 0:

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -24,14 +25,16 @@ type growth struct {
 	recent      uint64 // of the files whose messages begin between some time and now
 	largestDate uint64 // of the other files, by the UTC dates of their messages
 
+	suspect string // the recording with the most recent bytes
+
 	// isNew says that the archive has nothing to compare with: no earlier file, and no second recording of a channel.
 	isNew bool
 }
 
 // findFlood describes a flood that makes an archive exceed maxBytes, or returns "". It counts what has arrived within a day,
-// and after the limits took effect, so that growth which has been confirmed or waited for does not count again.
+// and after the last wait, so that growth which has been confirmed or waited for does not count again.
 func (g *Guard) findFlood(a *store.Archive, maxBytes uint64, log limitsLog) (string, error) {
-	since := max(moldcast.StampOf(a.Now().Add(-Patience)), moldcast.StampOf(log.since))
+	since := max(moldcast.StampOf(a.Now().Add(-Patience)), log.waited)
 	isRecent := func(x *store.CachedInfo) bool { return moldcast.TimeOrZero(x.LastTime).After(since.Time()) }
 	size, err := measureGrowth(a, since, isRecent)
 	if err != nil || size.total <= maxBytes {
@@ -39,7 +42,7 @@ func (g *Guard) findFlood(a *store.Archive, maxBytes uint64, log limitsLog) (str
 	}
 	// While the limits in force wait, the flood's first hours become an earlier date. That must not end the wait.
 	if log.isWaiting(log.inForce) {
-		return "a flood has filled the archive", nil
+		return strings.TrimSuffix("a flood has filled the archive, most of all in "+size.suspect, ", most of all in "), nil
 	}
 	if size.recent <= maxBytes/2 || size.recent <= floodFactor*g.largestDate {
 		return "", nil
@@ -50,8 +53,8 @@ func (g *Guard) findFlood(a *store.Archive, maxBytes uint64, log limitsLog) (str
 	if err != nil || size.isNew || size.recent <= floodFactor*size.largestDate {
 		return "", err
 	}
-	return fmt.Sprintf("a flood has added %s within a day, and the largest earlier date has %s",
-		humanize.IBytes(size.recent), humanize.IBytes(size.largestDate)), nil
+	return fmt.Sprintf("a flood has added %s within a day, most of all to %s, and the largest earlier date has %s",
+		humanize.IBytes(size.recent), size.suspect, humanize.IBytes(size.largestDate)), nil
 }
 
 // measureGrowth measures the recordings that isWanted selects. The others count only for the total.
@@ -63,6 +66,7 @@ func measureGrowth(a *store.Archive, since moldcast.Stamp, isWanted func(*store.
 	for _, x := range all.Cached {
 		size.total += x.OnDisk.Bytes
 	}
+	var most uint64
 	now := moldcast.StampOf(a.Now())
 	dates, channels := map[time.Time]uint64{}, map[string]bool{}
 	for _, v := range all.Views {
@@ -75,12 +79,18 @@ func measureGrowth(a *store.Archive, since moldcast.Stamp, isWanted func(*store.
 			size.total += f.Occupied()
 			files = append(files, f)
 		}
+		var recent uint64
 		for _, f := range files {
 			if first := f.Bounds.From; since <= first && first <= now {
-				size.recent += uint64(f.Size)
+				recent += uint64(f.Size)
 			} else if f.Messages > 0 {
 				dates[first.Time().Truncate(24*time.Hour)] += uint64(f.Size)
 			}
+		}
+		size.recent += recent
+		if recent > most {
+			most = recent
+			size.suspect = v.Ref().String()
 		}
 	}
 	size.largestDate = slices.Max(slices.AppendSeq([]uint64{0}, maps.Values(dates)))

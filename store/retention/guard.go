@@ -9,6 +9,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
@@ -84,7 +85,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 // A limitsLog is what the audit log says about limits. Without such entries, no limits are in force.
 type limitsLog struct {
 	inForce history.Limits
-	since   time.Time        // when they took effect, or when their last wait ended
+	waited  moldcast.Stamp   // when the last wait ended without a change of the limits, or 0
 	last    store.AuditEntry // the last entry about limits
 }
 
@@ -94,7 +95,11 @@ func readLimits(a *store.Archive) (log limitsLog, err error) {
 	for _, e := range entries {
 		switch e.Event {
 		case history.AuditLimits:
-			log = limitsLog{inForce: e.Limits, since: e.Time, last: e}
+			if log.isWaiting(e.Limits) {
+				log.waited = moldcast.StampOf(e.Time)
+			}
+			log.inForce = e.Limits
+			log.last = e
 		case history.AuditLimitsWait:
 			log.last = e
 		}

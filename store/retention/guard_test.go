@@ -3,6 +3,7 @@ package retention_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -193,4 +194,23 @@ func TestAFloodMakesMaxBytesWait(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestARaisedLimitStillWaitsForTheSameFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := NewDisk()
+		usual := addDay(d, "DAY", 1000)
+		Pass(2 * day)
+		for n, limitInDays := range []int64{8, 8, 16, 16} {
+			if n%2 == 1 {
+				addDay(d, fmt.Sprint("FLOOD", n), 12_000)
+			}
+			Pass(time.Minute)
+			a := d.Reader()
+			g := retention.Guard{Rules: retention.Rules{Keep: -1, MaxBytes: limitInDays * usual}}
+			Equal(t, fmt.Sprint("removed in step ", n), Must(g.Apply(Ctx, a)).Removed, 0)
+			Equal(t, fmt.Sprint("waiting in step ", n), strings.Contains(fmt.Sprint(g.Waiting), "itch/FLOOD"), n%2 == 1)
+			Check(a.Close())
+		}
+	})
 }

@@ -100,7 +100,7 @@ func (r *release) where(matches func(placedHold) bool) []placedHold {
 
 // chooseForDate returns the holds that the release of a date ends.
 func (r *release) chooseForDate(d span.Day) ([]placedHold, error) {
-	name, s := nameOf(d), r.selection
+	name, s := d.Name(), r.selection
 	views := slices.DeleteFunc(slices.Clone(s.Views), func(v *store.View) bool { return !slices.Contains(namesOf(s, v), name) })
 	holds := r.where(func(p placedHold) bool {
 		// The hold of an older archive does not say where it was placed. It may be that of another date if the recording has two.
@@ -114,16 +114,23 @@ func (r *release) chooseForDate(d span.Day) ([]placedHold, error) {
 	return chosen, err
 }
 
-// holdsOfRecording returns the holds that were placed on a recording. Its name is not enough to find them, because a bucket
-// or a restore may have given it another. So each of its holds counts, unless that is still in force where it came from.
+// holdsOfRecording returns the holds that were placed on a recording, and the copies that other recordings have of them. Its name
+// is not enough to find them, because a bucket or a restore may have given it another. So each of its holds counts, unless that is
+// still in force on a date or on a recording that it replaces.
 func (r *release) holdsOfRecording(v *store.View) []placedHold {
 	isPassedOn := func(h store.Hold) bool {
 		return slices.ContainsFunc(r.placed, func(origin placedHold) bool {
-			return h.Is(origin.Hold) && (origin.view == nil || origin.view.Ref().String() == h.Of)
+			isReplaced := origin.view != nil && origin.view != v && origin.view.Activity().Redundant && origin.view.Ref().String() == h.Of
+			return h.Is(origin.Hold) && (origin.view == nil || isReplaced)
 		})
 	}
+	own := slices.DeleteFunc(slices.Clone(v.Protection().Holds), isPassedOn)
 	name := v.Ref().String()
-	return r.where(func(p placedHold) bool { return p.Of == name || p.view == v && !isPassedOn(p.Hold) })
+	return r.where(func(p placedHold) bool {
+		isCopy := p.Of == name && p.view != nil && (v.Activity().Redundant || slices.Contains(r.selection.LaterTakes[v.Ref()], p.view.Ref()))
+		// The hold of an older archive does not name its recording, but its copies do.
+		return p.view == v && own.Has(p.Hold) || isCopy && slices.ContainsFunc(own, func(h store.Hold) bool { return h.Reason == p.Reason })
+	})
 }
 
 // choose returns those holds of a name that the reason of the release selects. The error says what protects its recordings.
@@ -159,13 +166,9 @@ func (r *release) end(holds []placedHold, by string) ([]HoldChange, error) {
 			}
 			continue
 		}
-		i := slices.IndexFunc(changes, func(c HoldChange) bool { return c.View == p.view })
-		if i < 0 {
-			i = len(changes)
-			changes = append(changes, HoldChange{View: p.view, Before: p.view.Protection().Holds})
-		}
+		c := changeOf(&changes, p.view)
 		if err := r.archive.EndHold(p.view.Ref(), p.Hold, r.reason, by); !errors.Is(err, store.ErrNotOnHold) {
-			changes[i].Err = errors.Join(changes[i].Err, err)
+			c.Err = errors.Join(c.Err, err)
 		}
 	}
 	return changes, nil

@@ -66,7 +66,7 @@ func (r Rules) Slip(now time.Time) string {
 	case 0 <= r.MaxBytes && r.MaxBytes < UsualMaxBytes:
 		return fmt.Sprintf("--max-bytes keeps only %s", humanize.Bytes(uint64(r.MaxBytes)))
 	case r.Before.After(now):
-		return "--before lies in the future, and so keeps nothing"
+		return "--before lies in the future"
 	}
 	return ""
 }

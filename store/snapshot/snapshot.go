@@ -68,14 +68,8 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
-	// The hold of a date may cover the recording, and not be placed on it yet.
-	const isBucketDown = false
-	due, err := v.Archive().DueHolds([]*store.View{v}, isBucketDown)
-	if err != nil {
+	if err := v.CheckHolds(); err != nil {
 		return err
-	}
-	if err := due.Err(v); err != nil {
-		return fmt.Errorf("%v: %w", v.Ref(), err)
 	}
 	return v.Change(func(c *store.Change) error { return RemoveWithin(c, seq, by, "") })
 }

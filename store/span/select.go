@@ -63,6 +63,9 @@ type Selection struct {
 	// All describes all recordings of the archive, if a name means a time and the check is store.WholeLog.
 	All []store.Info
 
+	// LaterTakes has the further takes of each session that was named without a take. Only its first one is selected.
+	LaterTakes map[store.Ref][]store.Ref
+
 	// Shadowed has the names that were read as a time, although a session has that name too.
 	Shadowed []string
 }
@@ -111,7 +114,7 @@ func Select(a *store.Archive, q Request) (Selection, error) {
 		return Selection{}, err
 	}
 	s := &selector{Request: q, archive: a, calendars: calendars, selected: map[store.Ref]bool{}}
-	s.result = Selection{Dates: map[store.Ref][]string{}, Calendars: calendars}
+	s.result = Selection{Dates: map[store.Ref][]string{}, LaterTakes: map[store.Ref][]store.Ref{}, Calendars: calendars}
 	for _, name := range q.Names {
 		resolve := s.byName
 		if store.MeansTime(name) {

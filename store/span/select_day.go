@@ -1,6 +1,7 @@
 package span
 
 import (
+	"path"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -35,6 +36,9 @@ type Day struct {
 	candidates []*candidate // all that were considered, selected or not; Absence needs them
 	archive    *store.Archive
 }
+
+// Name returns DATE or CHANNEL/DATE.
+func (day Day) Name() string { return path.Join(day.Channel, day.Date) }
 
 // MayLack reports whether a recording that its node has not uploaded yet may have a part of the day.
 func (day Day) MayLack(a store.Awaited) bool {

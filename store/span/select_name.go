@@ -58,6 +58,11 @@ func (s *selector) checkDate(name string, ref store.Ref) error {
 // checkFirstTake refuses a name without a take if the first of several takes is deleted, or if an unknown sender has begun
 // it. Such a name means the first take, but the user probably wants another one.
 func (s *selector) checkFirstTake(name string, ref store.Ref) error {
+	takes, err := s.archive.Takes(ref.Channel, ref.Session)
+	if err != nil || len(takes) < 2 {
+		return err
+	}
+	s.result.LaterTakes[ref] = takes[1:]
 	v, err := s.archive.LoadOne(ref, store.FilesOnly) // FilesOnly saves reading the audit log.
 	if err != nil {
 		return nil // The caller reports a recording that cannot be read.
@@ -67,10 +72,6 @@ func (s *selector) checkFirstTake(name string, ref store.Ref) error {
 		problem = fmt.Sprintf("is from %v, which was no known sender", x.Sender)
 	} else if !x.Deleted {
 		return nil
-	}
-	takes, err := s.archive.Takes(ref.Channel, ref.Session)
-	if err != nil || len(takes) < 2 {
-		return err
 	}
 	return fmt.Errorf("%w: the first take of %s %s; write %[2]s@1 for it, or name another take, such as %[4]v",
 		store.ErrAmbiguous, name, problem, takes[len(takes)-1])

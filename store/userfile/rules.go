@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -50,15 +51,21 @@ func (r Rules) Check(name string) error {
 	if !target.Mode().IsRegular() {
 		return nil
 	}
-	for _, input := range r.Inputs {
-		if info, err := os.Stat(input); err == nil && os.SameFile(info, target) {
-			return fmt.Errorf("%s is an input of this command, so it is not written; name another file", name)
-		}
+	if r.IsInput(target) {
+		return fmt.Errorf("%s is an input of this command, so it is not written; name another file", name)
 	}
 	if target.Size() > 0 && !r.Force {
 		return fmt.Errorf("%s exists already, and is not changed; name another file, or replace it with --force", name)
 	}
 	return nil
+}
+
+// IsInput reports whether the command reads a regular file.
+func (r Rules) IsInput(file fs.FileInfo) bool {
+	return file.Mode().IsRegular() && slices.ContainsFunc(r.Inputs, func(input string) bool {
+		info, err := os.Stat(input)
+		return err == nil && os.SameFile(info, file)
+	})
 }
 
 // unwritable describes the failure of a system call without its own path, which may be that of a temporary file.

@@ -137,7 +137,7 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 		c.noteZonesOfArchive(a, "")
 	}
 	if slip := rules.Slip(c.zone.Now()); slip != "" && !c.Yes && !c.DryRun {
-		return usagef("%s, so nothing is deleted; check the value with --dry-run, or confirm it with --yes", slip)
+		return usagef("%s, which may be a typing error, so nothing is deleted; check the value with --dry-run, or confirm it with --yes", slip)
 	}
 	return c.print(retention.Prune(ctx, a, rules, c.DryRun, who()))
 }

@@ -7,7 +7,7 @@ func newReleaseCommand(e *env) command {
 		writes: true,
 		short:  "End one hold of a recording or a day.",
 		long: `Give the name on which the hold was placed: the release of a recording does not end the hold of its date.
-Give the reason of the hold too. Another text, such as 'case closed', is accepted if the name has only one hold.`,
+Give the reason of the hold too. A text that no hold has had, such as 'case closed', ends the only hold of a name.`,
 		example: "moldtape release itch/000007525B --reason 'case 2026-17'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
 	})
 }

@@ -296,7 +296,10 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return err
 	}
 	groups, iface := services.Groups(), c.cfg.Defaults.Interface // The groups of the servers may be production's, too.
-	if c.ToRecorded || replay.MayReachProduction(cfg.Streams, groups, iface) {
+	if !c.ToRecorded {
+		iface = replay.ProductionInterface(cfg.Streams, groups, iface)
+	}
+	if iface != "" {
 		if err := replay.CheckSilence(ctx, groups, iface, c.log); err != nil {
 			return err
 		}

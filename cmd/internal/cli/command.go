@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"math"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -71,6 +70,7 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		if spec.run == nil { // The command only groups its subcommands.
 			return c.Help()
 		}
+		e.args, e.afterDash = splitAtDash(c, args)
 		if err := prepare(e, c, spec); err != nil {
 			return err
 		}
@@ -80,7 +80,6 @@ func buildCommand(e *env, spec command) *cobra.Command {
 			}
 		}
 		e.typedTimes = typedTimesOf(spec.flags)
-		e.args, e.afterDash = splitAtDash(c, args)
 		return e.explainArguments(c, e.args, spec.run(c.Context(), e.args))
 	}
 	own := slices.Concat(config.Fields(&e.forceFlag), config.Fields(&e.holesFlag))
@@ -165,8 +164,10 @@ func prepare(e *env, c *cobra.Command, spec command) error {
 	if err := e.setUp(c.Name()); err != nil {
 		return err
 	}
-	if file, ok := e.stdout.w.(*os.File); ok && !spec.isNode { // A shell may have redirected stdout to the disk of a capture.
-		e.stdout.w = e.cfg.Reserve().GuardStdout(file)
+	if !spec.isNode {
+		if err := e.guardStdout(); err != nil {
+			return err
+		}
 	}
 	if !spec.writes {
 		return nil

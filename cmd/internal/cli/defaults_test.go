@@ -21,8 +21,8 @@ func TestAReleaseSaysWhatItEndsAndWhatStillProtects(t *testing.T) {
 		code                  int
 		want                  string
 	}{
-		{"hold", date, "case 1", 0, `c/S is on hold for "case 1" \(placed on ` + date},
-		{"release", "S", "case 2", 1, `no hold was placed on c/S, and it stays protected for "case 1" \(placed on ` + date},
+		{"hold", date, "case 1", 0, `c/S is on hold for "case 1" \(a hold of ` + date},
+		{"release", "S", "case 2", 1, `no hold was placed on c/S, and it stays protected for "case 1" \(a hold of ` + date},
 		{"hold", "S", "case 2", 0, `"case 1" .* and "case 2"`},
 		{"hold", "S", "case 3", 0, `"case 2" and "case 3"`},
 		{"release", "S", "closed", 1, `stays on hold for "case 2" and "case 3"; to end a hold, give its reason`},
@@ -41,6 +41,21 @@ func TestAReleaseSaysWhatItEndsAndWhatStillProtects(t *testing.T) {
 	}
 	_, notes := mustExit(t, 0, archive, "prune", "--keep", "0s", "--yes")
 	wantMatch(t, notes, "1 segment deleted")
+}
+
+func TestAHoldOfASessionCoversItsTakes(t *testing.T) {
+	t.Parallel()
+	restarted := wholeSession("S", "x")
+	for i := range restarted {
+		restarted[i].at += 60 * minute
+	}
+	archive := importOf(t, append(wholeSession("S", "m"), restarted...)...)
+	mustExit(t, 0, archive, "hold", "c/S", "--reason", "case 1")
+	_, notes := mustExit(t, 0, archive, "prune", "--keep", "0s", "--yes")
+	wantMatch(t, notes, `c/S@2 is on hold\n0 segments deleted`)
+	mustExit(t, 0, archive, "release", "c/S", "--reason", "case 1")
+	_, notes = mustExit(t, 0, archive, "prune", "--keep", "0s", "--yes")
+	wantMatch(t, notes, "2 segments deleted")
 }
 
 func TestLimitsThatLookLikeASlipNeedYes(t *testing.T) {

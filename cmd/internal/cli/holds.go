@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"path"
 	"slices"
 	"strings"
 
@@ -131,7 +130,7 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 		return err
 	}
 	for _, d := range empty {
-		name := path.Join(d.Channel, d.Date)
+		name := d.Name()
 		var holds store.Holds
 		for _, h := range dates {
 			if h.Date == d.Date {

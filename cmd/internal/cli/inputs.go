@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"fmt"
+	"errors"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/inspect"
@@ -26,7 +26,7 @@ func (e *env) judgeInputs() error {
 		return nil
 	}
 	if len(e.files.faults) > 0 {
-		return fmt.Errorf("%w, because a capture file has a fault; --allow-holes accepts what the file has", inspect.ErrIncomplete)
+		return errors.New("a capture file has a fault, so messages may be missing; --allow-holes accepts what the file has")
 	}
 	for _, s := range e.spansRead {
 		if err := inspect.CheckDamage(s.View, s.Seqs); err != nil {

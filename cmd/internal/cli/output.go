@@ -2,9 +2,11 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -101,6 +103,19 @@ func (e *env) userFiles() userfile.Rules {
 		inputs = append(inputs, file)
 	}
 	return userfile.Rules{Stdout: e.stdout, Force: e.Force, Inputs: inputs, Reserve: e.cfg.Reserve()}
+}
+
+// guardStdout applies the rules for files if a shell has redirected stdout to one.
+func (e *env) guardStdout() error {
+	file, isFile := e.stdout.w.(*os.File)
+	if !isFile {
+		return nil
+	}
+	if info, err := file.Stat(); err == nil && info.Size() > 0 && e.userFiles().IsInput(info) {
+		return errors.New("stdout is an input of this command, so it is not written; name another file")
+	}
+	e.stdout.w = e.cfg.Reserve().GuardStdout(file)
+	return nil
 }
 
 // printEvent prints the start or the summary of a long-running command. It is

@@ -209,7 +209,7 @@ func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (
 	job.skipsLastSeal = isLong && !job.showsStorage
 	a, names, err := e.importInto(ctx, dir, job)
 	if errors.Is(err, store.ErrDiskFull) {
-		return nil, nil, fmt.Errorf("%w; %s; if nothing records to this disk, add --set min_free=0", err, otherFolder)
+		return nil, nil, fmt.Errorf("%w; %s", err, otherFolder)
 	}
 	if err == nil && isLong {
 		e.notef("Each command reads the file anew. After `moldtape import`, name the recording instead, and the command begins at once.")

@@ -149,7 +149,8 @@ func (f Field) shown(text string) string {
 // Set parses and checks one value. The error names the accepted form.
 func (f Field) Set(text string) (err error) {
 	if f.isPath() {
-		if text, err = expandHome(text); err != nil {
+		text, err = expandHome(text)
+		if err != nil {
 			return err
 		}
 	}

@@ -167,7 +167,8 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 		}
 	}
 	var err error
-	if c.archiveOfShell, err = expandHome(os.Getenv("MOLDTAPE_ARCHIVE")); err != nil && c.Archive == "" {
+	c.archiveOfShell, err = expandHome(os.Getenv("MOLDTAPE_ARCHIVE"))
+	if err != nil && c.Archive == "" {
 		return nil, Faults{{Path: "archive", Text: "MOLDTAPE_ARCHIVE: " + err.Error()}}
 	}
 	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed the key feed.

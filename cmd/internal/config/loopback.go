@@ -1,6 +1,9 @@
 package config
 
-import "github.com/moldtape/moldtape/moldcast/transport/admit"
+import (
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/retransmit"
+)
 
 // LoopbackOnly returns a fault for each server that listens where other hosts can reach it, but must refuse them all, because
 // it has neither an allow list nor passwords. Load accepts such a configuration, because a node must record even so.
@@ -14,11 +17,14 @@ func (c *Config) LoopbackOnly(httpHasPasswords bool) (faults Faults) {
 	}
 	check("http", c.HTTP, httpHasPasswords, ", or set passwords with http_config")
 	for _, s := range append([]Services{c.Shared()}, c.ChannelServices()...) {
-		check(s.Path+"retransmit_listen", s.Requests.Address(), s.Requests.hasLogin(), "")
+		check(s.Path+"retransmit_listen", s.Requests.Address(), s.Requests.hasPasswords(s.Feed), "")
 		check(s.Path+"recovery_listen", s.Streams, c.RecoveryUsers != "", ", or set passwords with recovery_users")
 		for _, port := range s.SnapshotListen {
-			hasLogin := port.Service.hasLogin() || s.Requests.hasLogin() // A port without its own login uses that of the request server.
-			check(s.Path+"snapshot_listen", port.Service.Address(), hasLogin, ", or add ,login=FILE")
+			logins := port.Service
+			if !logins.hasLogin() { // A port without its own login uses that of the request server.
+				logins = s.Requests
+			}
+			check(s.Path+"snapshot_listen", port.Service.Address(), logins.hasPasswords(s.Feed), ", or set passwords with ,login=FILE")
 		}
 	}
 	if c.AckListen.isForOtherHosts() && admit.Networks(c.AckAllow, c.AckKey != "") == nil {
@@ -28,3 +34,12 @@ func (c *Config) LoopbackOnly(httpHasPasswords bool) (faults Faults) {
 }
 
 func (a Address) isForOtherHosts() bool { return a != "" && !a.IsLoopback() }
+
+// hasPasswords reports whether a server has a file of logins, each with a password. Other checks report a wrong file.
+func (s Service) hasPasswords(feed string) bool {
+	if !s.hasLogin() {
+		return false
+	}
+	users, _ := retransmit.ReadVenueUsers(feed, s.Options().LoginFile, nil)
+	return users.HavePasswords()
+}

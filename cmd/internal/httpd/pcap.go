@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/span"
@@ -72,7 +73,7 @@ func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span)
 	return nil
 }
 
-// writePcap writes what `export --allow-holes` writes for the period.
+// writePcap writes what `export --allow-holes` writes for the period, because its numbers show a hole. It refuses a doubt.
 func writePcap(ctx context.Context, v *store.View, period report.Window, out io.Writer) error {
 	seqs, err := span.SeqsOf(v, moldcast.StampOf(period.From), moldcast.StampOf(period.To))
 	if err != nil {
@@ -80,6 +81,9 @@ func writePcap(ctx context.Context, v *store.View, period report.Window, out io.
 	}
 	if seqs.Empty() {
 		return refusal{fmt.Errorf("%v has no message in this period", v.Ref()), http.StatusNotFound}
+	}
+	if err := inspect.CheckDoubts(v, seqs); err != nil {
+		return refusal{fmt.Errorf("%v is in doubt in this period, which a pcap cannot show; `moldtape export --allow-holes` writes it anyway", v.Ref()), http.StatusConflict}
 	}
 	_, err = export.Export(ctx, v, export.Config{
 		File: "-", Files: userfile.Rules{Stdout: out}, Format: capfile.Pcap, Range: seqs, AllowHoles: true, Progress: func(_, _ uint64) {},

@@ -24,8 +24,7 @@ type InOrder interface {
 	Close() error
 }
 
-// ErrNoFrames means that Frames cannot be used, but DialInOrder may be possible.
-var ErrNoFrames = errors.New("cannot send Ethernet frames directly")
+var errNoFrames = errors.New("cannot send Ethernet frames directly")
 
 // DialInOrder is Dial for an InOrder. For multicast it also reports what the
 // kernel normally hides: a full device queue, and a named interface without a
@@ -75,7 +74,7 @@ func OpenFrames(c SendConfig) *Frames {
 		return f
 	}
 	if err := f.open(); err != nil {
-		f.err = fmt.Errorf("%w: %w", ErrNoFrames, err)
+		f.err = fmt.Errorf("%w: %w", errNoFrames, err)
 	}
 	return f
 }
@@ -99,10 +98,10 @@ func (f *Frames) open() error {
 	return setOption(fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1)
 }
 
-// Dial is DialInOrder for a group on the interface of f. If frames cannot reach it, the error wraps ErrNoFrames.
+// Dial is DialInOrder for a group on the interface of f. If frames cannot reach it, the error wraps errNoFrames.
 func (f *Frames) Dial(c SendConfig) (InOrder, error) {
 	if !c.Addr.Addr().IsMulticast() {
-		return nil, fmt.Errorf("%w: %v is unicast", ErrNoFrames, c.Addr.Addr())
+		return nil, fmt.Errorf("%w: %v is unicast", errNoFrames, c.Addr.Addr())
 	}
 	if f.err != nil {
 		return nil, f.err

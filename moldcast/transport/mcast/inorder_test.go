@@ -223,7 +223,7 @@ func TestFramesExplainWhyTheyAreImpossible(t *testing.T) {
 		{Addr: group, Interface: "lo"},
 		{Addr: group},
 	} {
-		if s, err := dialFrames(t)(c); !errors.Is(err, ErrNoFrames) {
+		if s, err := dialFrames(t)(c); !errors.Is(err, errNoFrames) {
 			t.Errorf("%+v: %v, %v", c, s, err)
 		}
 	}

@@ -112,6 +112,16 @@ func routeSource(group netip.Addr) (netip.Addr, error) {
 	return s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
 }
 
+// OutgoingInterface returns the interface with a name, or else the one that the routing table selects for a group. It returns
+// the zero value if there is none.
+func OutgoingInterface(name string, group netip.Addr) net.Interface {
+	if ifi, _ := lookupInterface(name); ifi != nil {
+		return *ifi
+	}
+	source, _ := routeSource(group)
+	return interfaceWith(source)
+}
+
 // interfaceWith returns the interface that has an address, or the zero value.
 func interfaceWith(addr netip.Addr) net.Interface {
 	all, _ := net.Interfaces()

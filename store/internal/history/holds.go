@@ -54,9 +54,12 @@ func (l Holds) Without(h Hold) Holds { return slices.DeleteFunc(slices.Clone(l),
 func (l Holds) Describe(recording string) string {
 	var parts []string
 	for _, h := range l {
+		if h.Of == "" && slices.ContainsFunc(l, func(o Hold) bool { return o.Of != "" && o.Reason == h.Reason }) {
+			continue // The other entry describes this hold of an older archive better.
+		}
 		part := fmt.Sprintf("%q", h.Reason)
 		if h.Of != "" && h.Of != recording {
-			part += " (placed on " + h.Of + ")"
+			part += " (a hold of " + h.Of + ")"
 		}
 		parts = append(parts, part)
 	}
