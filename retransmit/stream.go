@@ -60,7 +60,7 @@ type Recordings interface {
 type StreamConfig struct {
 	Listener   net.Listener // Run closes it
 	Recordings Recordings
-	Allow      []netip.Prefix // default loopback, or with Users every address
+	Allow      []netip.Prefix // default loopback, or with Users the private networks
 	Users      *Users         // nil accepts every login
 	TLS        *tls.Config
 	Readers    int           // limit of connections, default 1024; each may hold a chunk outside the cache

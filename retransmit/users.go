@@ -90,7 +90,10 @@ func (u *Users) HavePasswords() bool {
 	if u == nil {
 		return false
 	}
-	list, _ := u.read() // While the file is wrong, nobody may log in.
+	list, err := u.read()
+	if err != nil { // While the file is wrong, nobody may log in.
+		return true
+	}
 	return !slices.ContainsFunc(list, func(x user) bool { return x.hash == sha256.Sum256([]byte(x.salt)) })
 }
 

@@ -27,8 +27,8 @@ type Due struct {
 	// hold, which would outlast the fault, but nothing of them may be deleted.
 	Unknown map[*View]error
 
-	// IsBucketDown says that the search has stopped reading from the bucket.
-	IsBucketDown bool
+	// IsOffline says that the search has stopped reading from the bucket.
+	IsOffline bool
 }
 
 // Place gives the recordings their holds. A failure does not stop the others.
@@ -107,13 +107,13 @@ func (s *holdSearch) mayReachBack(v *View) (bool, error) {
 		return false, nil
 	}
 	for f := range v.Files() {
-		if s.IsBucketDown && f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
+		if s.IsOffline && f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
 			return false, ErrUnavailable
 		}
 	}
 	first, err := v.Cursor(lowest).Next()
 	if errors.Is(err, ErrUnavailable) { // Each further read would wait for the same timeout.
-		s.IsBucketDown = true
+		s.IsOffline = true
 	}
 	if err != nil {
 		return false, err
@@ -162,7 +162,7 @@ func (s *holdSearch) test(v *View, i Info) {
 			continue
 		}
 		for _, h := range r.Holds {
-			h.Of = cmp.Or(h.Of, r.Ref().String())
+			h.Of = h.Origin(r.Ref().String())
 			add(h)
 		}
 	}
@@ -184,7 +184,7 @@ func (a *Archive) heldRedundant() ([]Info, error) {
 // DueHolds finds the holds that some loaded recordings are due for. It may have to read a recording's first message from the
 // bucket, and so wait for one timeout. With skipsBucket it does not try that.
 func (a *Archive) DueHolds(views []*View, skipsBucket bool) (Due, error) {
-	s := holdSearch{Holds: map[*View]Holds{}, Unknown: map[*View]error{}, IsBucketDown: skipsBucket}
+	s := holdSearch{Holds: map[*View]Holds{}, Unknown: map[*View]error{}, IsOffline: skipsBucket}
 	decisions, err := a.Decisions()
 	if err != nil {
 		return s.Due, err

@@ -37,6 +37,7 @@ type directory struct {
 	disk     disk.Dir
 	journals journalSet
 	free     atomic.Int64           // the free bytes on the disk at the last checkFree
+	spare    atomic.Int64           // those of them above the reserve
 	withdraw atomic.Pointer[func()] // ends the announcement of the reserve; nil unless this process is a capture
 	evictor  evictor                // deletes cache files when space is short
 

@@ -81,11 +81,22 @@ func (d *directory) measureFree(margin bool) error {
 		return nil // If the free space is unknown, the write decides.
 	}
 	d.free.Store(int64(space.FreeBytes))
+	d.spare.Store(int64(space.FreeBytes) - int64(space.ReserveBytes))
 	d.evictor.observe(space)
 	if lack := space.Lack(margin); lack != "" {
 		return fmt.Errorf("%w: %s %s", ErrDiskFull, d.Name(), lack)
 	}
 	return nil
+}
+
+// checkSealRoom fails if a seal of so many bytes could take the reserve of another process's capture. The reserve of this
+// archive itself is meant for its seals.
+func (d *directory) checkSealRoom(bytes int64) error {
+	own, all := d.disk.Space(d.reserve()), d.space()
+	if own == nil || all == nil || all.ReserveBytes <= own.ReserveBytes || all.FreeBytes >= all.ReserveBytes+uint64(bytes) {
+		return nil
+	}
+	return fmt.Errorf("%w: a seal in %s would take the free space that a running capture needs", ErrDiskFull, d.Name())
 }
 
 // makeRoom deletes cache files if space is short. It searches a disk that stays full only once.

@@ -95,6 +95,7 @@
 //	   ▼
 //	   │      compare     compares two recordings, and hashes messages.
 //	   │      snapshot    stores the state of an application.
+//	   │      userfile    creates the files that a command writes for its user.
 //	   │      cache       keeps results that can be computed again.
 //	   ▼
 //	   │      listing     says what an archive holds, for the repairs of another one.

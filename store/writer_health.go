@@ -75,6 +75,11 @@ func (w *writer) checkSpace() (becameFull bool) {
 		w.gate.Refuse(err)
 		return !wasFull
 	}
+	// What waits in memory is written without a further measurement. An import would fill that buffer at once, even on a small disk.
+	if spare := w.dir.spare.Load(); w.opts.Batch && spare > 0 {
+		const leastQueue = 64 << 10
+		w.gate.SetLimit(min(w.opts.QueueBytes, max(spare/4, leastQueue)))
+	}
 	if wasFull {
 		w.prepareSpare()   // It reserves room for the next time that the disk is full.
 		w.gate.Refuse(nil) // This ends the refusal.

@@ -81,6 +81,9 @@ func (j *openJournal) seal(ctx context.Context, workers func() int, m *backgroun
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if err := j.dir.checkSealRoom(r.file().Size); err != nil { // A segment is no larger than its part of the journal.
+			return err
+		}
 		if err := (runSeal{r, j.dir, workers}).seal(ctx, m); err != nil && failure == nil {
 			failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
 		}

@@ -159,7 +159,7 @@ func TestEachOutputNamesItsClock(t *testing.T) {
 	for flags, clock := range map[string]books.Clock{
 		"--what trades": books.Venue, "--what bars --clock arrival": books.Arrival, "--what messages --type A": books.Arrival,
 	} {
-		args := strings.Fields("export latest -o t.parquet " + flags)
+		args := strings.Fields("export latest -o t.parquet --force " + flags)
 		report := Decoded[struct{ Clock books.Clock }](t, Run(t, dir, 0, append(args, "--json")...))
 		_, summary, _ := outputs(t, dir, args...)
 		content, err := os.ReadFile(filepath.Join(dir, "t.parquet"))

@@ -117,8 +117,8 @@ func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
 	s := s3test.Start(t)
 	node, key := machine(t, s), "bucket="+plainURL
 	Run(t, node, 0, append(ImportArgs(t, node, 1, 101), "--set", key)...)
-	wantFailure(t, node, "not in its bucket", "hold", "E2E", "--reason", "no key")
-	wantFailure(t, node, "on hold already", "hold", "E2E", "--reason", "again", "--set", key)
+	wantFailure(t, node, "not in its bucket", "hold", "E2E", "--reason", "case 16")
+	Run(t, node, 0, "hold", "E2E", "--reason", "case 16", "--set", key)
 	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
 		t.Errorf("prune after the repeated hold: %+v", r)
 	}

@@ -152,7 +152,7 @@ func TestADiskThatWentBackInTimeOverwritesNothing(t *testing.T) {
 			name = "default/" + Recordings(t, node, "default", 1)[0].FirstTime.UTC().Format(time.DateOnly)
 		}
 		Run(t, node, 1, "repair", name, "--from", from, "--set", key) // Nothing rules out a restart before message 201.
-		if !bytes.Equal(Exported(t, node, "default/E2E"), BinaryFile(1, 401)) {
+		if !bytes.Equal(Exported(t, node, "default/E2E", "--allow-holes"), BinaryFile(1, 401)) {
 			t.Error("the messages differ")
 		}
 	}

@@ -123,7 +123,7 @@ func TestNYSERequestsAreAnsweredFromTheRightTake(t *testing.T) {
 	listen := fmt.Sprintf("127.0.0.1:0,answers=%v,product=1,channel=2", group.LocalAddr())
 	line := NewRawLine(t)
 	serve := "retransmit --feed nyse-pillar --channel default --listen " + listen
-	replay := fmt.Sprintf("replay %s --group %s --linger 1h --retransmit-listen %s", session, line.Addr(), listen)
+	replay := fmt.Sprintf("replay default/%s --group %s --linger 1h --retransmit-listen %s", session, line.Addr(), listen)
 	resent := func(d datagram) []byte { return slices.Concat(d.bytes[:2], []byte{13}, d.bytes[3:]) }
 	unavailable := []byte{30, 0, 21, 1, 2, 0, 0, 0}
 	for _, test := range []struct {

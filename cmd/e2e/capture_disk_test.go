@@ -266,7 +266,7 @@ func TestImportReportsWhatAFullDiskLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(0, "import", file, "--session", "E2E")
-	run(0, "export", "E2E", "-o", out)
+	run(0, "export", "E2E", "-o", out, "--force")
 	if got, err := os.ReadFile(out); err != nil || !bytes.Equal(got, BigFile(next)) {
 		t.Errorf("the second import is not complete: %v", err)
 	}

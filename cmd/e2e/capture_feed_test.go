@@ -162,7 +162,7 @@ func replayTo(t *testing.T, dir string, to *RawLine, args ...string) []string {
 // exportedDatagrams returns the UDP payloads of a recording's pcap file.
 func exportedDatagrams(t *testing.T, dir, name string) []string {
 	t.Helper()
-	Run(t, dir, 0, "export", name, "-o", "out.pcap")
+	Run(t, dir, 0, "export", name, "-o", "out.pcap", "--force")
 	return datagramsOf(t, filepath.Join(dir, "out.pcap"))
 }
 

@@ -152,7 +152,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 		}
 		capture.Signal(syscall.SIGKILL)
 		capture.Exit(-1)
-		got := Exported(t, dir, "E2E", "--to-seq", fmt.Sprint(durable-1))
+		got := Exported(t, dir, "E2E", "--to-seq", fmt.Sprint(durable-1), "--allow-holes") // A kill may leave a doubt.
 		want := wantFile(stream, first, moldcast.Seq(durable))
 		if !bytes.Equal(got, want) {
 			t.Fatalf("kill %d: the export differs from the durable messages up to %d: %d bytes, want %d", kill, durable, len(got), len(want))

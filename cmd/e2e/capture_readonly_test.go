@@ -52,7 +52,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 	export := func(next moldcast.Seq) {
 		t.Helper()
 		file := filepath.Join(work, "out.bin")
-		Run(t, work, 0, "export", "E2E", "--archive", archive, "-o", file, "--format", "binaryfile")
+		Run(t, work, 0, "export", "E2E", "--archive", archive, "-o", file, "--force", "--format", "binaryfile")
 		if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, BigFile(next)) {
 			t.Fatalf("the export differs: %v", err)
 		}

@@ -122,7 +122,7 @@ func TestAGeneratedFileRecords200ChannelsOfFiveVenues(t *testing.T) {
 	}
 	const messages = 160*50 + 40*20 // CME numbers its packets.
 	yaml, recordings := recordGenerated(t, messages, p.dump())
-	if len(recordings) != 200 || strings.Count(yaml, ",source=10.9.") != 400 {
+	if len(recordings) != 200 || strings.Count(yaml, " # sent by 10.9.") != 400 {
 		t.Errorf("%d recordings of\n%s", len(recordings), yaml)
 	}
 }
@@ -134,7 +134,7 @@ func TestAGeneratedFileRecordsTheRealLinesAAndB(t *testing.T) {
 		return
 	}
 	yaml, recordings := recordGenerated(t, 18_380+5_000+15_580, files...)
-	if len(recordings) != 3 || strings.Count(yaml, ",source=") != 6 {
+	if len(recordings) != 3 || strings.Count(yaml, " # sent by ") != 6 {
 		t.Errorf("%d recordings of\n%s", len(recordings), yaml)
 	}
 }
@@ -158,11 +158,11 @@ func TestAGeneratedFileNamesWhatItFindsAndWhatItCannotKnow(t *testing.T) {
 	yaml := Run(t, p.dir, 0, "config", "generate", p.dump(), "--interface", "lo", "--archive", "my: tape")
 	for _, want := range []string{
 		`archive: "my: tape"`, `defaults: {interface: "lo"}`,
-		`name: mold-1-1-2000 <<: *moldudp64 lines: - 239.255.1.1:2000,source=10.9.1.1 - 239.255.2.1:2000,source=10.9.2.1 # request_server: ["10.9.0.7:PORT"]`,
+		`name: mold-1-1-2000 <<: *moldudp64 lines: - 239.255.1.1:2000 # sent by 10.9.1.1 - 239.255.2.1:2000 # sent by 10.9.2.1 # request_server: ["10.9.0.7:PORT"]`,
 		"name: mold-239-255-1-1-2001", "name: mold-239-254-1-1-2001",
-		`name: cboe-1-4 <<: *cboe-pitch units: 17 lines: - 239.255.1.4:2000,source=10.9.1.4 # request_server: ["HOST:PORT,answers=GROUP:PORT,login=FILE"]`,
+		`name: cboe-1-4 <<: *cboe-pitch units: 17 lines: - 239.255.1.4:2000 # sent by 10.9.1.4 # request_server: ["HOST:PORT,answers=GROUP:PORT,login=FILE"]`,
 		"name: cme-loop-1-5 <<: *cme-mdp3 feed: cme-mdp3/loop", "# 239.255.1.6:2000,source=10.9.1.6 (datagrams: 20)",
-		"- 239.255.1.9:2000,source=10.9.1.9 # These groups had the same messages",
+		"- 239.255.1.9:2000 # sent by 10.9.1.9 # These groups had the same messages",
 		"name: mold-3-1", "whether 239.255.3.1:2000 is another line", "name: nyse-4-16",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(yaml), " "), want) {

@@ -65,7 +65,7 @@ func TestConsoleNamesACutFileAndLeavesNothingBehind(t *testing.T) {
 		t.Errorf("the status hides the fault:\n%s", out)
 	}
 	p.Signal(syscall.SIGINT)
-	p.Exit(0)
+	p.Exit(1)
 	if !strings.HasPrefix(address, "127.0.0.1:") || !strings.Contains(p.Stderr.String(), "Open http://"+address+"/") {
 		t.Errorf("the console listens on %s, and prints:\n%s", address, p.Stderr.String())
 	}

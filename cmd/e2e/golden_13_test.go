@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
@@ -132,7 +133,9 @@ func TestGoldenLimitsStayInForce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	golden13.Unpack(t, dir)
-	Run(t, dir, 0, ImportArgs(t, dir, 1, 6000)...)
+	args, old := ImportArgs(t, dir, 1, 6000), time.Now().Add(-48*time.Hour)
+	mustSucceed(t, os.Chtimes(args[1], old, old)) // The messages get the time of their file. So many of today would be a flood.
+	Run(t, dir, 0, args...)
 	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--max-bytes", "2MB")
 	node.Event("ready")
 	envtest.Eventually(t, "the capture has pruned the import", func() bool {

@@ -58,7 +58,7 @@ func wantGoldenDatagrams(t *testing.T, dir string, want []Golden) {
 
 func hashOfDatagrams(t *testing.T, dir, recording string) string {
 	const udpAt, udpHeader = 34, 8
-	Run(t, dir, 0, "export", recording, "--allow-holes", "-o", "out.pcap")
+	Run(t, dir, 0, "export", recording, "--allow-holes", "-o", "out.pcap", "--force")
 	r, err := pcapgo.NewReader(bytes.NewReader(contentOf(t, filepath.Join(dir, "out.pcap"))))
 	if err != nil {
 		t.Fatal(err)

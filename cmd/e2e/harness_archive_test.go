@@ -18,7 +18,7 @@ import (
 func Exported(t *testing.T, dir, name string, args ...string) []byte {
 	t.Helper()
 	file := filepath.Join(dir, "out.bin")
-	Run(t, dir, 0, append([]string{"export", name, "-o", file, "--format", "binaryfile"}, args...)...)
+	Run(t, dir, 0, append([]string{"export", name, "-o", file, "--force", "--format", "binaryfile"}, args...)...)
 	b, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +110,8 @@ func WantTakes(t *testing.T, dir string, want ...[]byte) {
 		t.Fatalf("%d takes, want %d", got, len(want))
 	}
 	for i, whole := range want {
-		if !bytes.Equal(Exported(t, dir, fmt.Sprint("E2E@", i+1)), whole[moldcast.HeaderSize:]) {
+		// A take may be in doubt. A hole would show in the comparison.
+		if !bytes.Equal(Exported(t, dir, fmt.Sprint("E2E@", i+1), "--allow-holes"), whole[moldcast.HeaderSize:]) {
 			t.Errorf("take %d differs from what was sent", i+1)
 		}
 	}

@@ -10,7 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -161,19 +163,28 @@ func TestOtherCommandsLeaveACaptureItsReserve(t *testing.T) {
 		large = large[:len(large)+1000]
 		_, _ = random.Read(large[len(large)-1000:])
 	}
-	mustSucceed(t, os.WriteFile(filepath.Join(dir, "large.bin"), large, 0o644))
-	Run(t, dir, 0, "import", "large.bin")
+	mustSucceed(t, os.WriteFile(filepath.Join(dir, "20270104.itch"), large, 0o644))
+	Run(t, dir, 0, "import", "20270104.itch")
 	c := StartRecorder(t, dir, "--archive", disk+"/tape", "--set", fmt.Sprint("min_free=", reserve))
 	next := moldcast.Seq(1)
+	var leastFree atomic.Uint64 // A temporary file is gone when its command ends, so the disk is watched meanwhile.
+	leastFree.Store(size)
+	go func() {
+		var space unix.Statfs_t
+		for t.Context().Err() == nil && unix.Statfs(disk, &space) == nil {
+			leastFree.Store(min(leastFree.Load(), space.Bavail*uint64(space.Bsize)))
+			time.Sleep(time.Millisecond)
+		}
+	}()
 	for _, command := range []string{
-		`"$0" export large.bin -o "$1/out.bin"`,
-		`"$0" export large.bin -o - >"$1/out.pcap"`,
+		`"$0" export 20270104.itch -o "$1/out.bin"`,
+		`"$0" export 20270104.itch -o - >"$1/out.pcap"`,
 		`"$0" cat latest >"$1/out.txt"`,
-		`cat large.bin | TMPDIR=$1 "$0" verify /dev/stdin`,
-		`cat large.bin | TMPDIR=$1 "$0" import - --format binaryfile --archive piped`,
-		`TMPDIR=$1 "$0" show large.bin`,
+		`cat 20270104.itch | TMPDIR=$1 "$0" verify /dev/stdin`,
+		`cat 20270104.itch | TMPDIR=$1 "$0" import - --format binaryfile --session S --archive piped`,
+		`TMPDIR=$1 "$0" show 20270104.itch`,
 		`"$0" backup "$1/out.backup"`,
-		`"$0" import large.bin --archive "$1/tape" --channel files`,
+		`"$0" import 20270104.itch --archive "$1/tape" --channel files`,
 	} {
 		p := Prepare(t, dir)
 		link := filepath.Join(t.TempDir(), "moldtape")
@@ -183,10 +194,8 @@ func TestOtherCommandsLeaveACaptureItsReserve(t *testing.T) {
 		if out, err := shell.CombinedOutput(); err == nil || !bytes.Contains(out, []byte("the disk is full")) {
 			t.Errorf("%s: %v: %s", command, err, out)
 		}
-		var space unix.Statfs_t
-		mustSucceed(t, unix.Statfs(disk, &space))
-		if free := space.Bavail * uint64(space.Bsize); free < reserve {
-			t.Fatalf("%s leaves %d bytes", command, free)
+		if least := leastFree.Swap(size); least < reserve {
+			t.Fatalf("%s has left only %d bytes", command, least)
 		}
 		c.Store(next, next+100)
 		next += 100

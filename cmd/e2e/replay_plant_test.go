@@ -211,6 +211,30 @@ func TestReplayRefusesARecordedGroupWithTraffic(t *testing.T) {
 	}
 }
 
+func TestReplayChecksARecordedGroupThatIsNamedByHand(t *testing.T) {
+	envtest.LongOnly(t)
+	if !envtest.InNamespace(t) {
+		return
+	}
+	for _, command := range []string{"link add out type veth peer name far", "address add 10.9.0.1/24 dev out", "link set out up", "link set far up", "route add 239.0.0.0/8 dev out"} {
+		envtest.IP(t, command)
+	}
+	const group = "239.255.9.1:26400"
+	p := newPlant(t)
+	p.store("pitch", "cboe-pitch", orderFlow("PITCH"), group)
+	venue := must(mcast.Dial(mcast.SendConfig{Addr: netip.MustParseAddrPort(group), Interface: "far"}))
+	defer venue.Close()
+	replay := Start(t, p.dir, "replay", "latest", "--group", group, "--linger", "0s")
+	envtest.Eventually(t, "the refusal", func() bool {
+		must(venue.Send([][]byte{[]byte("production")}))
+		return replay.HasExited()
+	})
+	replay.Exit(1)
+	if text := replay.Stderr.String(); !strings.Contains(text, group+" has traffic") {
+		t.Errorf("the error is %s", text)
+	}
+}
+
 // A capture stores all lines of a channel with each of its recordings.
 func TestEachUnitAndLineReturnsToItsOwnGroup(t *testing.T) {
 	envtest.LongOnly(t)

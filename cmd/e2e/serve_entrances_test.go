@@ -335,6 +335,10 @@ func (e entrance) tryEachProtection(t *testing.T) {
 			continue
 		}
 		commands := e.exposed(p, protection)
+		if protection == "passwords" && e.name == "NYSE" { // Its login has no password, and so opens nothing.
+			protection, checkCode = "nothing", 2
+			commands = commands[:2] // A replay learns its feed too late for the warning.
+		}
 		Start(t, p.dir, "config", "check", "node.yaml").Exit(checkCode)
 		for _, command := range commands {
 			t.Run(protection+"/"+strings.Fields(command)[0], func(t *testing.T) { e.tryFromOtherHost(t, p.dir, command, protection) })

@@ -18,7 +18,7 @@ import (
 // Only a message on a line shows for certain which session is in use. So, unless Config.Session names one:
 //
 //	the first message                                      selects its session
-//	a session has only repeated its End of Session          it is ignored, because it is yesterday's
+//	a session has only repeated its End of Session          it is yesterday's, and is ignored unless Config.From is above 1
 //	only one session sends heartbeats                      its messages are requested, and the first answer selects it
 //	several sessions do                                    nothing is requested, and the Listener waits for a message
 //	they all announce wanted messages, or have ended       Run fails with ErrAmbiguous
@@ -46,9 +46,9 @@ type activity struct {
 	firstMessage, lastMessage moldcast.Instant // lastMessage leaves out copies, such as those of a slower line.
 	lastOutdated              moldcast.Instant // of a heartbeat or end that precedes messages that have arrived
 
-	hasEnded bool // Its newest packet is an End of Session.
-	wasAlive bool // It has had another packet than an End of Session.
-	isLogged bool
+	hasEnded    bool // Its newest packet is an End of Session.
+	mayBeWanted bool // It has had another packet than an End of Session, or the Listener resumes.
+	isLogged    bool
 }
 
 // notePacket is called for each packet of a line, of any session.
@@ -77,7 +77,8 @@ func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	}
 	a.lastPacket = now
 	a.hasEnded = p.Kind == moldcast.End
-	a.wasAlive = a.wasAlive || !a.hasEnded
+	resumes := l.cfg.From > 1 // An application that continues at some number wants a session that has begun before.
+	a.mayBeWanted = a.mayBeWanted || !a.hasEnded || resumes
 	if p.Kind == moldcast.Data {
 		a.firstMessage = moldcast.MinNonZero(a.firstMessage, now)
 	}
@@ -127,7 +128,7 @@ func (l *Listener) wants(s moldcast.Session) bool {
 		return *l.session == s
 	}
 	a := l.activityOf(s)
-	return a == nil || a.wasAlive
+	return a == nil || a.mayBeWanted
 }
 
 // lastPacket returns when a line last delivered a packet of a wanted session, or 0.
@@ -167,7 +168,7 @@ func (l *Listener) logOtherSessions() {
 		case l.take != nil:
 			a.isLogged = true
 			l.cfg.Log.Warn("the lines carry more than one session", "session", l.session, "other", a.session)
-		case !l.isNamed && !a.wasAlive:
+		case !l.isNamed && !a.mayBeWanted:
 			a.isLogged = true
 			l.cfg.Log.Warn("this session has ended already, so the listener waits for the next one; to fetch it, select it by its name", "session", a.session)
 		}
@@ -180,7 +181,7 @@ func (l *Listener) chooseSession(now moldcast.Instant) error {
 	var candidates []*activity
 	for _, a := range l.sessions {
 		// A session stays a candidate during a silence, which may be an outage. Only a single packet is forgotten.
-		if a.wasAlive && (a.packets > 1 || now.Sub(a.lastPacket) <= silence) {
+		if a.mayBeWanted && (a.packets > 1 || now.Sub(a.lastPacket) <= silence) {
 			candidates = append(candidates, a)
 		}
 	}
@@ -247,7 +248,7 @@ func (l *Listener) findSuccessor(now moldcast.Instant) error {
 	for _, other := range l.sessions {
 		switch {
 		case other == own, other.packets < 2: // A single packet may be damaged.
-		case isGuess && !other.wasAlive: // That session is yesterday's.
+		case isGuess && !other.mayBeWanted: // That session is yesterday's.
 		case isGuess && other.firstMessage == 0 && other.announced > 1: // That session has messages too, so it may be the right one.
 			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now those of session %v arrive too; "+
 				"select one of them by its name", ErrAmbiguous, own.session, other.session))

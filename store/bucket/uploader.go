@@ -263,7 +263,7 @@ func checkHoldIsLogged(v *store.View) error {
 			return nil
 		}
 		return fmt.Errorf("%s lacks the hold of %v for %q, so the bucket may not have it; run `moldtape hold %s` again, with that reason",
-			disk.AuditFile, v.Ref(), unlogged[0].Reason, cmp.Or(unlogged[0].Of, v.Ref().String()))
+			disk.AuditFile, v.Ref(), unlogged[0].Reason, unlogged[0].Origin(v.Ref().String()))
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -42,7 +41,7 @@ func (g *Guard) findFlood(a *store.Archive, maxBytes uint64, log limitsLog) (str
 	}
 	// While the limits in force wait, the flood's first hours become an earlier date. That must not end the wait.
 	if log.isWaiting(log.inForce) {
-		return strings.TrimSuffix("a flood has filled the archive, most of all in "+size.suspect, ", most of all in "), nil
+		return "a flood has filled the archive, most of all in " + size.suspect, nil
 	}
 	if size.recent <= maxBytes/2 || size.recent <= floodFactor*g.largestDate {
 		return "", nil
@@ -67,6 +66,7 @@ func measureGrowth(a *store.Archive, since moldcast.Stamp, isWanted func(*store.
 		size.total += x.OnDisk.Bytes
 	}
 	var most uint64
+	size.suspect = "recordings of an earlier day"
 	now := moldcast.StampOf(a.Now())
 	dates, channels := map[time.Time]uint64{}, map[string]bool{}
 	for _, v := range all.Views {

@@ -30,9 +30,9 @@ type Guard struct {
 	// Waiting is set by Apply, and says why the limits wait. It is nil if they apply.
 	Waiting error
 
-	deadline     time.Time // by the monotonic clock, so that a step of the clock does not end the wait
-	largestDate  uint64    // as last measured; a flood is much larger
-	isBucketDown bool      // the last run has failed for that reason
+	deadline    time.Time // by the monotonic clock, so that a step of the clock does not end the wait
+	largestDate uint64    // as last measured; a flood is much larger
+	isOffline   bool      // the last run has failed for that reason
 }
 
 // limitsOf returns rules as the audit log stores them. There, "no limit" is 0, while in Rules it is negative.
@@ -78,7 +78,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 	if hasLimit := limitsOf(rules) != (history.Limits{}); hasLimit {
 		report, err = Apply(ctx, a, rules, g.By)
 	}
-	g.isBucketDown = errors.Is(err, store.ErrUnavailable)
+	g.isOffline = errors.Is(err, store.ErrUnavailable)
 	return report, cmp.Or(err, logErr)
 }
 
@@ -213,7 +213,7 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 }
 
 // IsBehind reports whether the last Apply has kept what the limits select, because they wait or because the bucket is down.
-func (g *Guard) IsBehind() bool { return g.Waiting != nil || g.isBucketDown }
+func (g *Guard) IsBehind() bool { return g.Waiting != nil || g.isOffline }
 
 // MakeRoom lets limits that are behind delete as much as the disk needs to go on storing. It is cheap while the disk has room.
 func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) {
@@ -226,6 +226,6 @@ func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) 
 	}
 	rules := g.Rules
 	rules.bytesToFree = &needed
-	rules.isBucketDown = g.isBucketDown
+	rules.isOffline = g.isOffline
 	return Apply(ctx, a, rules, g.By)
 }

@@ -17,7 +17,8 @@ type HoldChange struct {
 }
 
 // Hold places a hold on each date and each recording that a user has named. The hold of a date also goes to its recordings,
-// now and when the date gains more. That of a session without a take goes to all its takes. A failure for one recording does not stop the others.
+// now and when the date gains more. That of a session without a take goes to all its takes.
+// A failure for one recording does not stop the others.
 func Hold(a *store.Archive, s span.Selection, reason, by string) ([]HoldChange, error) {
 	for _, d := range s.Days {
 		if d.IsChannelUnknown { // A mistyped channel would protect nothing.

@@ -278,12 +278,12 @@ func (p *pruner) readDueHolds() error {
 	if err != nil || len(decisions) == p.decisionsRead {
 		return err
 	}
-	due, err := p.archive.DueHolds(p.views, p.rules.isBucketDown)
+	due, err := p.archive.DueHolds(p.views, p.rules.isOffline)
 	if err != nil {
 		return err
 	}
 	p.due = due
-	p.rules.isBucketDown = due.IsBucketDown
+	p.rules.isOffline = due.IsOffline
 	p.decisionsRead = len(decisions)
 	return nil
 }
@@ -346,12 +346,12 @@ func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string)
 // wait for a bucket that is down, and then the check at the time of the upload must do.
 func (p *pruner) backendKeeps(ctx context.Context, f store.File) (string, error) {
 	backend, isDiskFull := p.archive.Backend(), p.rules.bytesToFree != nil
-	if !isDiskFull || !p.rules.isBucketDown {
+	if !isDiskFull || !p.rules.isOffline {
 		kept, err := backend.Keeps(ctx, f, p.DryRun)
 		if !isDiskFull || !errors.Is(err, store.ErrUnavailable) || ctx.Err() != nil {
 			return kept, err
 		}
-		p.rules.isBucketDown = true
+		p.rules.isOffline = true
 	}
 	const withoutReading = true
 	return backend.Keeps(ctx, f, withoutReading)

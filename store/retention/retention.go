@@ -43,8 +43,8 @@ type Rules struct {
 	Before   time.Time     // segments sealed before this date; zero: no limit
 
 	// Only Guard.MakeRoom sets these.
-	bytesToFree  *uint64 // it counts down, and the prune ends at 0
-	isBucketDown bool    // the prune does not ask the bucket
+	bytesToFree *uint64 // it counts down, and the prune ends at 0
+	isOffline   bool    // the prune does not ask the bucket
 
 	// Only a Deletion sets these.
 	only           *store.View  // the recording to delete; all others are kept
@@ -136,7 +136,7 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 		if err != nil || fits || isAllLoaded || r.hasFreedEnough() {
 			return p.Report, errors.Join(err, p.holdErr)
 		}
-		r.isBucketDown = p.rules.isBucketDown
+		r.isOffline = p.rules.isOffline
 		last = p
 	}
 }

@@ -38,7 +38,7 @@ func (r Rules) Forced() Rules {
 // spends time on its input.
 func (r Rules) Check(name string) error {
 	for dir := range disk.Ancestors(name) {
-		if (disk.Dir{FS: vfs.Default, Root: dir}).IsArchive() {
+		if (disk.Dir{FS: vfs.Default, Root: dir}).IsOurs() {
 			return fmt.Errorf("%s lies within the archive %s, which takes no other files; name another place", name, dir)
 		}
 	}

@@ -155,7 +155,8 @@ func TestOnlyKnownPlacesCanDestroyAStoredFile(t *testing.T) {
 		// These touch no file of an archive.
 		"store/backup/target.go":           "FS.RemoveAll",
 		"store/backup/restore_journals.go": "FS.RemoveAll",
-		"store/evidence/export.go":         "os.Create os.Remove os.Remove os.Remove",
+		"store/evidence/export.go":         "os.Remove os.Remove os.Remove",
+		"store/userfile/rules.go":          "os.Create", // after Rules.Check
 		"store/internal/s3/cache.go":       "os.Remove os.Remove",
 		"capture/remote/socket.go":         "os.Remove",
 		"capture/importer/file.go":         "os.Remove",

@@ -56,7 +56,7 @@ func (c *exportCommand) checkDays(ctx context.Context, names []string, spans []s
 		if isUnproved && !c.AllowHoles {
 			return fmt.Errorf("%s; `moldtape repair` may fill that, and --allow-holes writes what there is", explain.DayLine(d, c.zone.Location))
 		}
-		if c.AllowHoles && d.Verdict.IsWorseThan(store.Intact) || d.IsStoredTwice {
+		if c.AllowHoles && d.Verdict.IsWorseThan(store.Intact) || c.Partition && d.IsStoredTwice {
 			c.notef("note: %s; export it again after a repair", explain.DayLine(d, c.zone.Location))
 		}
 	}

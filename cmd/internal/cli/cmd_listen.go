@@ -127,16 +127,16 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	if err := cmp.Or(runErr, closeErr); err != nil {
 		return err
 	}
-	advice := "; --allow-holes accepts such an output"
+	format := "%s; --allow-holes accepts such an output"
 	if c.cfg.Strict {
-		advice = ", which --strict does not accept"
+		format = "--strict: %s"
 	}
 	switch {
 	case !c.needsAll():
 	case s.Lost > 0:
-		return fmt.Errorf("%s lost%s", term.Count(s.Lost, "message"), advice)
+		return fmt.Errorf(format, term.Count(s.Lost, "message")+" lost")
 	case s.Doubts > 0:
-		return fmt.Errorf("the output may mix two takes, because the log names %s%s", term.Count(s.Doubts, "possible restart"), advice)
+		return fmt.Errorf(format, "the output may mix two takes, because the log names "+term.Count(s.Doubts, "possible restart"))
 	}
 	return nil
 }

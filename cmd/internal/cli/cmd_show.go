@@ -225,7 +225,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 		t.Rowf("checkpoints", "%s of that size; they make `book` fast", term.Bytes(d.BytesCache))
 	}
 	for _, h := range d.Holds {
-		t.Rowf("on hold", "%s (a hold of %s; %s, %s)", h.Reason, cmp.Or(h.Of, d.Ref().String()), h.By, zone.Time(&h.Time))
+		t.Rowf("on hold", "%s (a hold of %s; %s, %s)", h.Reason, h.Origin(d.Ref().String()), h.By, zone.Time(&h.Time))
 	}
 	printSenders(t, d.Detail)
 	printFeed(t, d.Feed)

@@ -161,7 +161,11 @@ func (c *holdCommand) finishChange(ctx context.Context, change retention.HoldCha
 	if change.Err != nil {
 		result.Error = change.Err.Error()
 	}
-	_ = c.printResult(result, func(w io.Writer) { term.Fprintln(w, result) }) // Main reports a failed write.
+	_ = c.printResult(result, func(w io.Writer) { // Main reports a failed write.
+		if change.Err == nil { // Otherwise this line would read as a success.
+			term.Fprintln(w, result)
+		}
+	})
 	return change.Err
 }
 

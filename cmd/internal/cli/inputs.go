@@ -26,7 +26,7 @@ func (e *env) judgeInputs() error {
 		return nil
 	}
 	if len(e.files.faults) > 0 {
-		return errors.New("a capture file has a fault, so messages may be missing; --allow-holes accepts what the file has")
+		return errors.New("a capture file has a fault, so messages may be lost; --allow-holes accepts what the file has")
 	}
 	for _, s := range e.spansRead {
 		if err := inspect.CheckDamage(s.View, s.Seqs); err != nil {

@@ -176,9 +176,9 @@ func TestADateIsOneTradingDayOfThePlant(t *testing.T) {
 		{"book DAY --symbol S2 --json", 1, `\A\[(\{"recording":"(cboe2.2|iex2|itch2|nyse2)/[^\]]*\][^\]]*\][^\]]*\]\},?){4}\]`},
 		{"book DAY", 19, `\A16 symbols`},
 		{"show DAY --at 15:30 --symbol S3 NY", 0, `\A(recording +(cboe3.3|iex3|itch3|nyse3)/.*\n((?:[^r].*|r[^e].*|re[^c].*|)\n)+){4}\z`},
-		{"export DAY --what bars --every 1d -o -", 17, `(?ms)\Achannel,time,.*^itch,2026-01-28T05:00:00.0+Z,AAPL,.*,94$.*^nyse,\S+,92$.*left out cme, cme2, cme3, cme4`},
+		{"export DAY --what bars --every 1d -o -", 17, `(?ms)\Achannel,time,.*^itch,2026-01-28T05:00:00.0+Z,AAPL,.*,94,degraded$.*^nyse,\S+,92,degraded$.*left out cme, cme2, cme3, cme4`},
 		{"export itch/U1D0128 --what bars --every 1d -o -", 2, `\Atime,.*\n2026-01-28T05:00:00`},
-		{"export itch/DAY --what bars --every 1h --from-time 09:30 NY -o -", 12, `\A.*\n2026-01-28T14:30:00\S+,6\n2026-01-28T15:30`},
+		{"export itch/DAY --what bars --every 1h --from-time 09:30 NY -o -", 12, `\A.*\n2026-01-28T14:30:00\S+,6,degraded\n2026-01-28T15:30`},
 		{"export DAY --what trades --symbol AAPL,NONE -o -", 1 + 3*94 + 92, "no message has named NONE\n"},
 		{"export DAY --what orders -o -", 0, "left out iex, "},
 		{"export DAY --what messages --type time -o -", 1 + 4*94 + 4*92, `\Achannel,seq,arrival,`},
@@ -323,7 +323,7 @@ func TestEachMessageBelongsToOneDateInAllCommands(t *testing.T) {
 func wantDay(t *testing.T, archive string, want []string, selection ...string) {
 	t.Helper()
 	find := func(line, pattern string) (found []string) {
-		out, _ := mustExit(t, 0, archive, append(strings.Fields(line), selection...)...)
+		out, _ := mustExit(t, 0, archive, append(strings.Fields(line+" --allow-holes"), selection...)...) // A date may lack a channel.
 		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(out, -1) {
 			found = append(found, match[1])
 		}
@@ -344,7 +344,7 @@ func wantDay(t *testing.T, archive string, want []string, selection ...string) {
 		"pcap":   {fmt.Sprint(len(readPackets(t, pcap)))},
 		"replay": find("replay --group 127.0.0.1:9 --speed max --linger 0s", `\A.*?"messages":(\d+)`),
 		"show":   find("show --json", `"day":\{.*?"messages":(\d+)`),
-		"bars":   find("export --what bars --every 1d -o -", `,(\d+)\n`),
+		"bars":   find("export --what bars --every 1d -o -", `,(\d+),\w+\n`),
 		"diff":   find("diff --json --with "+copyOf(t, archive), `"equal":(\d+)`),
 	} {
 		sum := 0
@@ -443,7 +443,7 @@ func TestFollowMergesTheChannelsAndTakesThatBeginLater(t *testing.T) {
 	envtest.Eventually(t, "the next take", func() bool { return strings.Count(out.String(), "\n") == 5 })
 	noError(t, record("c/S@1", 6, 7, 86400, 86401).Close())
 	noError(t, a.Close())
-	if got := <-code; got != 0 {
+	if got := <-code; got != 1 || !strings.Contains(errs.String(), "has stopped before the end") {
 		t.Errorf("exit %d: %v", got, &errs)
 	}
 	wantMatch(t, out.String(), `\Aa 2 .*\nb 1 .*\nb 2 .*\na 3 .*\na 1 .*\nc 1 .*\nc 2 .*\n\z`)

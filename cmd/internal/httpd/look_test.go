@@ -198,6 +198,22 @@ func TestLargePcapIsRefusedBeforeItsFirstByte(t *testing.T) {
 	}
 }
 
+func TestAPcapInDoubtIsRefused(t *testing.T) {
+	a := archiveOf(t, 10, "c/S")
+	r, err := a.Record(a.Resident().Views()[0].Ref())
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 4, Next: 6}, State: moldcast.Open})
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	w := request(permitted(t), consoleOf(t, ConsoleConfig{Archive: a, Schemas: noSchemas, Zone: time.UTC}), somePcap)
+	if w.Code != 409 || !strings.Contains(w.Body.String(), "in doubt") {
+		t.Errorf("%d %.300q", w.Code, w.Body)
+	}
+}
+
 func TestPagesHaveTheDatesOfTheCommands(t *testing.T) {
 	a := archiveOf(t, 7200, "c/S")
 	if err := a.Flush(t.Context()); err != nil {

@@ -25,7 +25,7 @@ const silentAfter = moldcast.Instant(3 * AckKeepAlive)
 type Config struct {
 	Session moldcast.Session
 	K       int            // archives that must hold a message, 1..64
-	Allow   []netip.Prefix // networks that may acknowledge; the default is loopback, or with a Key every address
+	Allow   []netip.Prefix // networks that may acknowledge; the default is loopback, or with a Key the private networks
 	Key     []byte         // see AckCodec
 }
 

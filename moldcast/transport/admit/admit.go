@@ -46,11 +46,18 @@ type Config struct {
 }
 
 // Networks returns the networks that a server admits, for Allowed. An allow-list always decides, even an empty one.
-// Without it, a server that demands a password admits every address, and any other server only loopback. The result is
+// Without it, a server that demands a password admits the private networks, and any other server only loopback. The result is
 // nil in that last case.
 func Networks(allow []netip.Prefix, hasPasswords bool) []netip.Prefix {
-	if allow == nil && hasPasswords {
-		return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+	if allow != nil || !hasPasswords {
+		return allow
+	}
+	// These are loopback, and the private (RFC 1918, RFC 4193), shared (RFC 6598) and link-local networks.
+	for _, s := range []string{
+		"127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "169.254.0.0/16",
+		"::1/128", "fc00::/7", "fe80::/10",
+	} {
+		allow = append(allow, netip.MustParsePrefix(s))
 	}
 	return allow
 }

@@ -25,7 +25,8 @@ func TestOnlyAllowedUnicastSendersAreAdmitted(t *testing.T) {
 	}{
 		{nil, admit.Admitted, []string{"127.0.0.7:1", "[::1]:1", "[::ffff:127.0.0.1]:1"}},
 		{nil, admit.NotAllowed, []string{"10.1.2.3:1", "172.31.0.1:1", "192.168.0.1:1", "169.254.0.1:1", "[fe80::1%lo]:1", "192.0.2.1:1", "[2001:db8::1]:1"}},
-		{admit.Networks(nil, true), admit.Admitted, []string{"192.0.2.1:1", "[::ffff:10.0.0.1]:1", "[fe80::1%lo]:1"}},
+		{admit.Networks(nil, true), admit.Admitted, []string{"172.31.0.1:1", "[::ffff:10.0.0.1]:1", "[fe80::1%lo]:1"}},
+		{admit.Networks(nil, true), admit.NotAllowed, []string{"192.0.2.1:1", "172.32.0.1:1", "[2001:db8::1]:1"}},
 		{admit.Networks([]netip.Prefix{}, true), admit.NotAllowed, []string{"127.0.0.1:1", "10.1.2.3:1"}},
 		{everyone[1:], admit.NotAllowed, []string{"127.0.0.1:1"}},
 		{everyone, admit.Admitted, []string{"192.0.2.1:1"}},

@@ -43,4 +43,4 @@ for stem in map(pathlib.Path, sys.argv[1:]):
         # Bars count from midnight, and this interval may not divide a day.
         sql = BARS.replace("60_000_000_000", "86_400_000_000_000 % " + stem.name.removeprefix("bars-"))
         sql = sql.replace("trades.parquet", str(stem.with_name("trades.parquet")))
-        compare(f"{stem}: the SQL", duckdb.sql(sql).df(), want, tolerance=1e-12)
+        compare(f"{stem}: the SQL", duckdb.sql(sql).df(), want.drop(columns="status"), tolerance=1e-12)

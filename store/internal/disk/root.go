@@ -26,8 +26,8 @@ func (d Dir) IsForeign() (bool, error) {
 	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
 }
 
-// IsArchive reports whether the root is an archive, or a backup of one.
-func (d Dir) IsArchive() bool {
+// IsOurs reports whether the root is an archive, or a backup of one.
+func (d Dir) IsOurs() bool {
 	return !d.Missing(RecordingsDir) && (!d.Missing(AuditFile) || !d.Missing(IdentityFile))
 }
 

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,6 +22,9 @@ type Hold struct {
 
 // Is reports whether both values describe one hold.
 func (h Hold) Is(o Hold) bool { return h.Reason == o.Reason && h.Of == o.Of }
+
+// Origin returns the name on which a hold of a recording was placed.
+func (h Hold) Origin(recording string) string { return cmp.Or(h.Of, recording) }
 
 // Holds are those of one recording, in the order in which they were placed. No method changes its receiver, so readers share
 // a list without a lock.
@@ -58,7 +62,7 @@ func (l Holds) Describe(recording string) string {
 			continue // The other entry describes this hold of an older archive better.
 		}
 		part := fmt.Sprintf("%q", h.Reason)
-		if h.Of != "" && h.Of != recording {
+		if h.Origin(recording) != recording {
 			part += " (a hold of " + h.Of + ")"
 		}
 		parts = append(parts, part)

@@ -114,7 +114,8 @@ function diskBar({size_bytes: size, free_bytes: free, reserve_bytes: reserve}, a
  */
 function recordingsCard(recordings, chain) {
   const matching = recordings.filter(r => {
-    const words = [r.name, r.state, r.verdict, evidenceWord(r, chain), dateTime(r.first_time), ...(r.holds ?? []).map(h => `hold ${h.reason}`)];
+    const holds = (r.holds ?? []).map(hold => `hold ${hold.reason}`);
+    const words = [r.name, r.state, r.verdict, evidenceWord(r, chain), dateTime(r.first_time), ...holds];
     return words.join(' ').toLowerCase().includes(filter.toLowerCase());
   });
   const field = h('input', {
@@ -150,6 +151,6 @@ function recordingRow(r, chain) {
     [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
     number(r.messages),
     bytes(r.bytes_disk),
-    r.holds?.flatMap(h => [h.reason, sub(`since ${dateTime(h.time)}`)]) ?? '–',
+    r.holds?.flatMap(hold => [hold.reason, sub(`since ${dateTime(hold.time)}`)]) ?? '–',
   );
 }
