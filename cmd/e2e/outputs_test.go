@@ -22,6 +22,7 @@ import (
 
 // Each flag or key that names an output meets each kind of target.
 func TestNoOutputDestroysAFile(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	const written, needsForce, never = "written", "needs --force", "never"
 	listen := "listen --group 127.0.0.1:0 --set end_timeout=1ms "
@@ -39,9 +40,6 @@ func TestNoOutputDestroysAFile(t *testing.T) {
 		"junit":        {command: "conformance in.bin --only clean --junit OUT -- false", isReport: true, code: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "export" {
-				envtest.LongOnly(t)
-			}
 			t.Parallel()
 			dir := t.TempDir()
 			write := func(name string, content []byte) {
@@ -147,7 +145,7 @@ func TestNoFolderIsWrittenIntoAnArchive(t *testing.T) {
 	Run(t, dir, 0, "export", "latest", "-o", "days/", "--force")
 }
 
-// None of the other commands is told of the capture's configuration.
+// The other commands run without the capture's configuration.
 func TestOtherCommandsLeaveACaptureItsReserve(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
@@ -167,7 +165,7 @@ func TestOtherCommandsLeaveACaptureItsReserve(t *testing.T) {
 	Run(t, dir, 0, "import", "20270104.itch")
 	c := StartRecorder(t, dir, "--archive", disk+"/tape", "--set", fmt.Sprint("min_free=", reserve))
 	next := moldcast.Seq(1)
-	var leastFree atomic.Uint64 // A temporary file is gone when its command ends, so the disk is watched meanwhile.
+	var leastFree atomic.Uint64 // A command deletes its temporary files when it ends, so the disk is watched meanwhile.
 	leastFree.Store(size)
 	go func() {
 		var space unix.Statfs_t
