@@ -114,9 +114,10 @@ func (r *release) chooseForDate(d span.Day) ([]placedHold, error) {
 	return chosen, err
 }
 
-// holdsOfRecording returns the holds that were placed on a recording, and the copies that other recordings have of them. Its name
-// is not enough to find them, because a bucket or a restore may have given it another. So each of its holds counts, unless that is
-// still in force on a date or on a recording that it replaces.
+// holdsOfRecording returns the holds that were placed on a recording, and their copies on later takes and replacements.
+//
+// Hold.Of is not enough to find them, because a bucket or a restore may have renamed the recording. So each of its holds counts,
+// unless it comes from a date or a replaced recording that is still on hold.
 func (r *release) holdsOfRecording(v *store.View) []placedHold {
 	isPassedOn := func(h store.Hold) bool {
 		return slices.ContainsFunc(r.placed, func(origin placedHold) bool {

@@ -351,6 +351,7 @@ func (s Span) IsCutShort(now time.Time) bool {
 	_, until := s.Bounds()
 	date := s.History.DayAt(now).Date
 	_, closes, _ := s.History.On(date).Period(date)
-	isOver := until != 0 && until <= moldcast.StampOf(now) || s.History.On(date).IsSet() && !closes.After(now)
-	return info.State == store.Stopped && s.Seqs.Next > info.HeadSeq && !isOver
+	isSpanOver := s.Seqs.Next <= info.HeadSeq || until != 0 && until <= moldcast.StampOf(now)
+	hasClosed := s.History.On(date).IsSet() && !closes.After(now)
+	return info.State == store.Stopped && !isSpanOver && !hasClosed
 }

@@ -193,7 +193,7 @@ func (e *env) noteSelected(names []string, selection span.Selection) {
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	for _, ref := range selection.Refs() {
 		if later := selection.LaterTakes[ref]; len(later) > 0 {
-			e.remarkf("%v is only the first take of its session. The sender has restarted, and %v is the last one.", ref, later[len(later)-1])
+			e.remarkf("The sender has restarted within the session of %v, so that has further takes, up to %v.", ref, later[len(later)-1])
 		}
 	}
 	isRelative := func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" } // after any CHANNEL/

@@ -42,8 +42,8 @@ func (c *exportCommand) checkDoubtsOfBooks(ctx context.Context, s span.Span, rec
 	return c.checkDoubts(s, applied)
 }
 
-// checkDays fails if a named date may lack messages that no recording has a hole for: a channel is absent, or no packet covers
-// a part of the selected hours. With --allow-holes, it only says so.
+// checkDays fails if a channel is absent on a named date, or if no packet covers a part of the selected hours. No hole shows
+// such a loss. With --allow-holes, it only prints a note.
 func (c *exportCommand) checkDays(ctx context.Context, names []string, spans []span.Span) error {
 	if c.FromSeq != 0 || c.ToSeq != 0 { // The user wants these numbers, and not the date.
 		return nil

@@ -79,7 +79,7 @@ func (c *listenCommand) listener() (cfg listener.Config, _ error) {
 		Unordered: !c.Ordered, BufferBytes: int(c.cfg.BufferBytes), Count: c.Count, Timeout: c.cfg.EndTimeout, Log: c.log,
 		OnLoss: func(listener.Loss) error { return nil }, // The log and the summary name it.
 		Advanced: listener.Advanced{
-			// Only a command that fails for them waits at the end until possible restarts of the sender are ruled out.
+			// If a doubt would fail the command, it waits at the end until possible restarts of the sender are ruled out.
 			Receiver: sources, RX: c.cfg.RX, Line: mcast.ListenConfig{RingSize: int(c.cfg.RXRing)}, SkipsProofs: !c.needsAll(),
 		},
 	}
