@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
@@ -70,20 +71,27 @@ func (v *View) Quiet() time.Duration {
 	return cmp.Or(stored, v.Info().Properties().Quiet)
 }
 
+// Idle says when the lines kept delivering packets that bridge no outage. See Witness.Awaited and Witness.Repeated.
+type Idle struct {
+	Awaited  TimeSet // the heartbeats with the number 1
+	Repeated TimeSet // the heartbeats and ends after the last message
+}
+
 // ReadObservations calls use for each stored heartbeat and End of Session that has a sequence number and was received on a
-// line. It returns the periods in which the lines kept announcing the number end, for Witness.Repeated.
-func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
+// line. end is the number after the last message.
+func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(Observation)) (idle Idle, _ error) {
 	// Each packet vouches for some heartbeat intervals before it. A receiver does not store the first repetitions of an End of
 	// Session, because it still waits for the confirmation of that end.
 	const intervals = 5
 	lookBack := moldcast.Stamp(intervals * max(v.Quiet(), time.Second))
+	silence := judge.Silence(max(v.Quiet(), time.Second))
 	for c := v.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
 			break
 		}
 		if err != nil {
-			return repeated, err
+			return idle, err
 		}
 		hasNumber := !m.Unnumbered && m.Kind != moldcast.Unsequenced
 		wasFetched := m.Line == moldcast.AnswerLine // It was requested from a server, so its time may be an estimate.
@@ -93,8 +101,11 @@ func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(
 		current := c.files[0].Number // of the file that the cursor is reading
 		use(Observation{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: current})
 		if m.Next == end {
-			repeated.Add(Times{From: m.Stamp - lookBack, To: m.Stamp})
+			idle.Repeated.Add(Times{From: m.Stamp - lookBack, To: m.Stamp})
+		}
+		if m.Next == 1 && m.Kind == moldcast.Heartbeat {
+			idle.Awaited.Add(Times{From: m.Stamp, To: m.Stamp + silence})
 		}
 	}
-	return repeated, ctx.Err()
+	return idle, ctx.Err()
 }

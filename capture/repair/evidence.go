@@ -39,12 +39,13 @@ func nameSites(r *listing.Recording, self string) {
 	r.Relayed = slices.DeleteFunc(r.Relayed, func(w store.Witness) bool { return w.Offset != nil && w.Site == store.ThisSite })
 }
 
-// withoutUptimes removes the times in which a capture was running or an end was repeated. What remains also holds for a part
+// withoutUptimes removes the times in which a capture was running or kept receiving packets without messages. What remains also holds for a part
 // of the take.
 func withoutUptimes(all []store.Witness) (kept []store.Witness) {
 	for _, w := range all {
 		w.Watched = nil
 		w.Repeated = nil
+		w.Awaited = nil
 		kept = append(kept, w)
 	}
 	return kept
@@ -149,6 +150,7 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 		}
 		w.Watched = store.TimeSetOf(listed.Watched).Within(valid)
 		w.Repeated = listed.Repeated
+		w.Awaited = listed.Awaited
 	}
 	return w
 }
@@ -184,10 +186,14 @@ func (f *filler) needs(w, stored store.Witness) bool {
 	isInUse := !stored.IsEmpty() || f.added.Len() > 0
 	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return !hasSamePacket(ours.Packets, s) })
 	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
+	awaited := store.TimeSetOf(ours.Awaited)
+	fillsOpening := slices.ContainsFunc(w.Awaited, func(t store.Times) bool {
+		return awaited.Lacks(store.Times{From: t.From + skew, To: t.To - skew}) // Two sites never begin and end at the same instant.
+	})
 
 	// If we have missed one side of a restart, the verdict must measure the pause between the two takes on the clock of that site
 	// alone, because ours may differ or step. So it needs even the packets that we have seen too.
-	return isInUse || addsPacket || addsTime || f.pair.isAtMissedChange
+	return isInUse || addsPacket || addsTime || fillsOpening || f.pair.isAtMissedChange
 }
 
 // mayHaveBegunAgain reports whether theirs has continued after our last packet, but with numbers that we had long passed.
@@ -214,6 +220,7 @@ func difference(w, stored store.Witness) store.Witness {
 	w.Restarts = filter(w.Restarts, func(r store.Restart) bool { return !slices.Contains(stored.Restarts, r) })
 	w.Watched = filter(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
 	w.Repeated = filter(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
+	w.Awaited = filter(w.Awaited, store.TimeSetOf(stored.Awaited).Lacks)
 	return w
 }
 

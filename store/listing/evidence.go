@@ -119,10 +119,11 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 			add(store.Observation{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
-	repeated, err := v.ReadObservations(ctx, c.recording.End, add)
-	e.repeated.Add(repeated.Within(c.recording.Times)...)
-	if other.HasImported() { // Some of the repeated ends of the session may be from a file.
-		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
+	idle, err := v.ReadObservations(ctx, c.recording.End, add)
+	ofLines := store.Witness{Repeated: idle.Repeated.Within(c.recording.Times), Awaited: idle.Awaited.Within(c.recording.Times)}
+	e.addIdle(ofLines)
+	if other.HasImported() { // Some of these packets may be from a file.
+		ofFiles.addIdle(ofLines)
 	}
 	c.missesHead[part.Node] = max(highest, e.highest) < c.recording.Extent.Next
 	return err
@@ -260,10 +261,11 @@ type siteEvidence struct {
 	// last restart. They are chosen without their times, because a clock may have been wrong.
 	lowest, newest store.Observation
 
-	highest           moldcast.Seq  // the highest number that any packet has announced
-	timed             moldcast.Set  // the stored messages whose times are from this site's clock
-	watched, repeated store.TimeSet // when its capture was running, and when its lines kept repeating the End of Session
-	restarts          []store.Restart
+	highest  moldcast.Seq  // the highest number that any packet has announced
+	timed    moldcast.Set  // the stored messages whose times are from this site's clock
+	watched  store.TimeSet // when its capture was running
+	idle     store.Idle
+	restarts []store.Restart
 }
 
 func newSiteEvidence(instants []moldcast.Stamp) *siteEvidence {
@@ -305,12 +307,20 @@ func (e *siteEvidence) include(w store.Witness, replaced *moldcast.Set) {
 	for _, r := range replaced.Missing(w.Timed...) {
 		e.timed.Add(r)
 	}
-	e.repeated.Add(w.Repeated...)
+	e.addIdle(w)
+}
+
+func (e *siteEvidence) addIdle(w store.Witness) {
+	e.idle.Repeated.Add(w.Repeated...)
+	e.idle.Awaited.Add(w.Awaited...)
 }
 
 func (e *siteEvidence) witness(site string) store.Witness {
 	always := store.Times{To: store.Forever}
-	w := store.Witness{Site: site, Timed: e.timed.Ranges(), Restarts: e.restarts, Watched: e.watched.Within(always), Repeated: e.repeated.Within(always)}
+	w := store.Witness{
+		Site: site, Timed: e.timed.Ranges(), Restarts: e.restarts,
+		Watched: e.watched.Within(always), Repeated: e.idle.Repeated.Within(always), Awaited: e.idle.Awaited.Within(always),
+	}
 	// To keep the entry small, the ranges in the middle are dropped. Their clock is then unknown to the other site, whose
 	// verdict must hold with each measured offset.
 	if len(w.Timed) > maxRanges {

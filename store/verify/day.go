@@ -58,6 +58,10 @@ type Day struct {
 	Outages store.Outages `json:"outages,omitempty"`
 	Blind   store.Outages `json:"blind,omitempty"` // the times within the hours that no packets cover, each with its cause
 
+	// Unlinked has the outages within the hours before which only heartbeats with the number 1 had arrived. A whole session may
+	// have passed in each. It is listed only if the date passes, because Blind has the outages that fail it.
+	Unlinked store.Outages `json:"unlinked,omitempty"`
+
 	// UnusedLines have delivered nothing, so the channel may lack a unit. Listing the units in the configuration settles that.
 	UnusedLines []string `json:"unused_lines,omitempty"`
 
@@ -140,6 +144,11 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	for _, u := range result.Unproved {
 		isLast := u.To == min(facts.Hours.To, facts.Now) // Nothing has ended it before the close, or until now.
 		d.Blind = append(d.Blind, store.Outage{From: u.From.Time(), To: u.To.Time(), Cause: u.Cause, IsOpen: isLast})
+	}
+	if d.Verdict.Sound() {
+		for _, t := range result.Unlinked {
+			d.Unlinked = append(d.Unlinked, store.Outage{From: t.From.Time(), To: t.To.Time()})
+		}
 	}
 	for i, part := range result.Parts {
 		if part.IsJudged { // Otherwise the take is of another date, and only its heartbeats reach into this one.

@@ -161,6 +161,7 @@ func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) e
 		}
 		t.Packets = append(t.Packets, s.list()...)
 		t.Repeated = append(t.Repeated, s.repeated...)
+		t.Awaited = append(t.Awaited, s.awaited...)
 		for _, ahead := range s.venue.offsets {
 			f.Offsets = append(f.Offsets, judge.Offset{Clock: s.clockOf(judge.Venue), Base: s.node, Ahead: ahead})
 		}

@@ -27,7 +27,7 @@ import (
 const (
 	// resultLayout is a part of each basis, so a new value invalidates all cached results. It must change with the type result,
 	// and with each rule that can make a verdict worse.
-	resultLayout = 10
+	resultLayout = 11
 
 	maxResultDates = 100 // the dates that the cache keeps
 )
@@ -141,7 +141,7 @@ func (s *subject) evidenceOf(v *store.View) string {
 	witnessed, packets := v.Witnessed(), v.PacketTimes()
 	var watched, repeated store.TimeSet
 	watched.Add(witnessed.Watched...)
-	repeated.Add(witnessed.Repeated...)
+	repeated.Add(slices.Concat(witnessed.Repeated, witnessed.Awaited)...)
 	date, hours := s.facts.Date, s.facts.Hours
 	onDate := slices.DeleteFunc(witnessed.Packets, func(p store.Observation) bool { return p.Time < date.From || p.Time > date.To })
 	_, hasEnded := v.Ended()

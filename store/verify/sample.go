@@ -47,6 +47,7 @@ type sample struct {
 	outermost map[packetClass]*extremes
 	fetched   extremes       // the answers to requests, whose times may be estimates
 	repeated  []judge.Period // in which only repetitions of the end may have arrived
+	awaited   []judge.Period // in which heartbeats with the number 1 kept arriving
 }
 
 // sourceTimes is what another site has observed by one clock. It merges all witnesses (the notes about that site) with this
@@ -269,23 +270,29 @@ func (s *sample) readControls(ctx context.Context) error {
 		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // A feed that ends with a message then sends heartbeats as its end.
 		return seen
 	}
-	repeated, err := s.view.ReadObservations(ctx, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
-	ofLines := repeated.Within(store.Times{To: store.Forever})
-	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
+	idle, err := s.view.ReadObservations(ctx, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
+	always := store.Times{To: store.Forever}
+	ofLines := store.Witness{Repeated: idle.Repeated.Within(always), Awaited: idle.Awaited.Within(always)}
+	s.addIdle(ofLines, s.clockOf(judge.Us))
 	if s.HasImported() { // Some of them may be from a file.
-		s.repeated = append(s.repeated, periodsOf(ofLines, s.clockOf(judge.Peer))...)
+		s.addIdle(ofLines, s.clockOf(judge.Peer))
 	}
 	for _, source := range s.sources {
 		for _, seen := range source.Packets {
 			s.add(judge.Packet{Observation: withEnd(seen), Clock: source.clock, IsCopied: true})
 		}
-		s.repeated = append(s.repeated, periodsOf(source.Repeated, source.clock)...)
+		s.addIdle(source.Witness, source.clock)
 		// A source lists the repetitions of an end, but not those of a heartbeat. So without an end, its running times count instead.
 		if !hasEnded {
 			s.repeated = append(s.repeated, periodsOf(source.Watched, source.clock)...)
 		}
 	}
 	return err
+}
+
+func (s *sample) addIdle(w store.Witness, clock judge.Clock) {
+	s.repeated = append(s.repeated, periodsOf(w.Repeated, clock)...)
+	s.awaited = append(s.awaited, periodsOf(w.Awaited, clock)...)
 }
 
 // list returns the kept packets in the order of time, each with the number of the file that has it.

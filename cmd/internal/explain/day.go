@@ -51,6 +51,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	if mayHideSession(d) {
 		text += "; " + labelHiddenSession
 	}
+	text += ShortClause("a whole session may have passed before message 1", timesOf(d, d.Unlinked, zone))
 	text += Counted(d.LostOutside, "message", " lost outside the trading hours")
 	text += Counted(d.MissedBeginning, "message", " not received at the beginning of a session, although the capture was running")
 	text += Counted(d.BeforeJoin, "message", " not recorded before a late join, outside the hours")
@@ -93,6 +94,14 @@ func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
 			text = "a lossless interruption " + o.When(zone)
 		}
 		texts = append(texts, strings.ReplaceAll(text, d.Date+" ", ""))
+	}
+	return texts
+}
+
+// timesOf describes when each of some outages was, without the date of the day.
+func timesOf(d *verify.Day, outages store.Outages, zone *time.Location) (texts []string) {
+	for _, o := range outages {
+		texts = append(texts, strings.ReplaceAll(o.When(zone), d.Date+" ", ""))
 	}
 	return texts
 }

@@ -32,21 +32,10 @@ var unprovable = []struct {
 		"Nothing was lost just before a reset, and the sender did not restart unseen at the expected number.",
 		func(b blindSpot) bool {
 			const justBefore = 4 * time.Second
-			return b.endsWithMessageOne() && b.length <= justBefore || b.after.first() == b.before.next
-		},
-	},
-	{
-		"No session of the same name began and was reset during an outage, before which only heartbeats with the number 1 had arrived.",
-		func(b blindSpot) bool {
-			hasOneName := b.before.take.session == b.after.take.session
-			return b.before.next == 1 && hasOneName && b.length < longestSilence
-		},
-	},
-	{
-		"No whole session lay between an End of Session and a message 1 that followed within a minute, while all lines were dead.",
-		func(b blindSpot) bool {
-			endedAt := b.before.take.endedAt
-			return endedAt != 0 && endedAt <= b.before.sent && b.endsWithMessageOne() && b.length <= time.Minute
+			if b.endsWithMessageOne() {
+				return b.length <= justBefore
+			}
+			return b.after.first() == b.before.next
 		},
 	},
 }

@@ -45,7 +45,7 @@ func changeBetween(old, next *take) (change Times, isConfirmed bool) {
 	change = Times{From: confirmedAt, To: next.began}
 	limit := min(old.silence(), LongestPause) // The silence is three heartbeat intervals.
 	if old.HasEnded {                         // No message follows an End of Session, so only a whole take could be missing.
-		limit = LongestPause
+		limit = max(limit, longestFailover)
 	}
 	isPrompt := max(change.To-change.From, change.From-change.To) <= limit
 	lineDeliveredFirst := next.lowest == 1

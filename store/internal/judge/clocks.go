@@ -141,6 +141,9 @@ func (f Facts) convertedBy(c conversion) Facts {
 		for j, r := range t.Repeated {
 			t.Repeated[j].Times = c.convert(r.Times, r.Clock)
 		}
+		for j, a := range t.Awaited {
+			t.Awaited[j].Times = c.convert(a.Times, a.Clock)
+		}
 		for j, p := range t.Packets {
 			t.Packets[j].Time -= moldcast.Stamp(c[p.Clock])
 		}
@@ -202,6 +205,7 @@ func (f Facts) timedBy(keep func(Clock) bool) Facts {
 	for i, t := range f.Takes {
 		f.Takes[i].Packets = only(t.Packets, func(p Packet) bool { return keep(p.Clock) })
 		f.Takes[i].Repeated = only(t.Repeated, keepPeriod)
+		f.Takes[i].Awaited = only(t.Awaited, keepPeriod)
 	}
 	return f
 }
@@ -214,6 +218,7 @@ func (f Facts) clone() Facts {
 	for i, t := range f.Takes {
 		f.Takes[i].Packets = slices.Clone(t.Packets)
 		f.Takes[i].Repeated = slices.Clone(t.Repeated)
+		f.Takes[i].Awaited = slices.Clone(t.Awaited)
 	}
 	return f
 }

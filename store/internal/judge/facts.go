@@ -111,6 +111,9 @@ type Take struct {
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
 	Repeated []Period
 
+	// Awaited has the times in which the lines kept delivering heartbeats with the number 1.
+	Awaited []Period
+
 	// Estimated has the messages before and after those that the date selects. A side is listed only if a repair has supplied
 	// the message at that border. The time of that message may be an estimate, so the border may be wrong. If the date
 	// selects nothing, all messages are listed.
@@ -183,6 +186,10 @@ type Result struct {
 
 	Parts    []Part     // one for each of Facts.Takes
 	Unproved []Unproved // the times that may hide messages
+
+	// Unlinked has the outages within the hours before which only heartbeats with the number 1 had arrived. A whole session
+	// may have passed in each, so the verdict is at best intact.
+	Unlinked []Times
 
 	// MayBeMisdated says that estimated times may have put messages of the hours on another date. The verdict is then at best intact.
 	MayBeMisdated bool

@@ -17,6 +17,7 @@
 //  5. What the configuration names is expected. The file expected.go of package verify finds these names.
 //  6. Another clock must prove the hours both with and without its offset from ours. See clocks.go.
 //     Times prove nothing about an outage if a clock has stepped. See steps.go.
+//  7. The number 1 proves nothing across an outage, because a whole session may pass in it. See opening.go.
 //
 // This file has the rules 4 and 5. The folder testdata has examples of each rule.
 //
@@ -40,7 +41,7 @@ const (
 	// from all others may have a wrong time, and confirms no change of take.
 	LongestPause = moldcast.Stamp(time.Minute)
 
-	// longestFailover is the longest pause in the repetitions of an end that does not count as a cut of the lines.
+	// longestFailover is the longest pause after an end that does not count as a cut of the lines.
 	longestFailover = moldcast.Stamp(15 * time.Second)
 
 	// longestIdle exceeds the time between two heartbeats outside the hours, which may be a whole minute.
@@ -85,6 +86,7 @@ func byGivenTimes(f Facts) Result {
 	switch {
 	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded): // A period that a user names is always judged.
 		r.Unproved = append(d.unprovedHours(), f.hidden...) // f.hidden has the outages that a step of a clock hides.
+		r.Unlinked = d.unlinkedHours()
 		r.checkLines(f)
 	case !d.hasHours(): // From here on, nothing was recorded, and r.Absence says why.
 		r.Absence = Closed
@@ -116,7 +118,7 @@ func byGivenTimes(f Facts) Result {
 // between two sessions may hide a third one.
 func withoutHours(f Facts) (r Result) {
 	d := prove(f)
-	var sessions Times // from the first packet of all takes to the last one that is no End of Session
+	var sessions Times // from the end of the first opening to the last packet that is no End of Session
 	for _, t := range d.takes {
 		all := ledger.Onward(1)
 		whole := Scope{ // Every message of the take counts, whatever its time is.
@@ -124,7 +126,7 @@ func withoutHours(f Facts) (r Result) {
 			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever}, Overdue: d.overdueOf(t),
 		}
 		r.add(whole.Judge(t.Contents))
-		sessions.Add(t.received.From, t.active.To)
+		sessions.Add(t.opening.To, t.active.To)
 	}
 	for _, gap := range d.proved.Missing(sessions) {
 		r.Unproved = append(r.Unproved, d.withCauses(d.outagesIn(gap))...)

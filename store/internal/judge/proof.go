@@ -32,6 +32,7 @@ type day struct {
 	proved    ledger.TimeSet // no message can have been sent unnoticed
 	watched   ledger.TimeSet // a capture was running, here or at a site from which a repair has copied
 	receiving ledger.TimeSet // watched, without the times in which the lines are known to be cut
+	unlinked  ledger.TimeSet // the outages in the openings of all takes; see opening.go
 }
 
 func (d *day) hasHours() bool { return d.Hours != Times{} }
@@ -46,6 +47,7 @@ type take struct {
 	active    Times // all but the Ends of Session
 	messages  Times // the packets with messages
 	confirmed Times // the heartbeats and ends that follow all messages, and so confirm the last number
+	opening   Times // the heartbeats with the number 1, and the packet that follows them
 
 	lowest moldcast.Seq   // the lowest number that a line has delivered or announced, at any site
 	began  moldcast.Stamp // the time of message 1, or 0; after a clock was set back, later packets have lower times
@@ -107,10 +109,22 @@ func proveTakes(f Facts) *day {
 	watched := f.watchedTimes()
 	d.watched.Add(watched...)
 	d.receiving.Add(watched...)
+	if !slices.ContainsFunc(d.takes, (*take).isRecorded) {
+		for _, t := range d.ordered {
+			t.InHours = t.InHours || t.mayHaveFetchedHours()
+		}
+	}
 	for _, t := range d.ordered {
 		d.addProvedTime(t)
 	}
 	return d
+}
+
+// mayHaveFetchedHours reports whether the messages that were fetched after a late join may be those of the hours. Their
+// estimated times are those of the join, which may follow the close.
+func (t *take) mayHaveFetchedHours() bool {
+	beforeJoin := moldcast.Range{First: t.Seqs.First, Next: min(t.lowest, t.Seqs.Next)}
+	return t.OnDate && beforeJoin.Overlaps(t.hours.seqs)
 }
 
 // watchedTimes returns when any capture was running.
@@ -164,12 +178,13 @@ func summarize(facts Take, hours Times) *take {
 			t.lowest = min(t.lowest, p.First)
 		}
 	}
+	t.opening = openingOf(t.Packets)
 	t.hours = t.enclose(hours)
 	return t
 }
 
-// addProvedTime adds the time that one take proves: all of it while the take was active, and after that only the time in which
-// a capture was receiving.
+// addProvedTime adds the time that one take proves: all of it while the take was active, except the outages in its opening.
+// After that, it proves only the time in which a capture was receiving.
 func (d *day) addProvedTime(t *take) {
 	active, until := t.active, t.received.To+1 // A period excludes its end, so +1 includes the last packet.
 	for _, next := range d.ordered {
@@ -181,7 +196,9 @@ func (d *day) addProvedTime(t *take) {
 			until = min(until, next.received.From)
 		}
 	}
-	d.proved.Add(Times{From: active.From, To: active.To + 1})
+	unlinked := d.outagesInOpening(t)
+	d.unlinked.Add(unlinked...)
+	d.proved.Add(ledger.TimeSetOf(unlinked).Missing(Times{From: active.From, To: active.To + 1})...)
 
 	// A take that is over shows only that the lines were working. Where its repeated ends pause, the lines count as cut.
 	over := Times{From: max(active.To, t.received.From), To: until}

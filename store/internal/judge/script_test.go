@@ -193,6 +193,9 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 			t.Packets = append(t.Packets, p)
 		}
 		t.Repeated = append(t.Repeated, Period{Times{From: at - 5e9, To: p.Time}, p.Clock})
+		if p.Next == 1 && !p.IsEnd {
+			t.Awaited = append(t.Awaited, Period{Times{From: at, To: p.Time + 3e9}, p.Clock})
+		}
 		if p.Next > cmp.Or(t.Seqs.Next, p.Next) {
 			s.times[name].Add(at)
 		}
@@ -202,6 +205,9 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	case "fetched":
 		held.Add(argument)
 		t.Seqs = t.Seqs.Span(argument)
+		if *s.times[name] == (Times{}) { // The messages then have the time of the repair.
+			s.times[name].Add(at)
+		}
 	case "doubt":
 		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Skipped, Range: argument})
 	case "replaced":
@@ -266,9 +272,11 @@ func (s *script) copyFrom(node, site string) {
 				t.Packets[i].Clock, t.Packets[i].IsCopied = copied, true
 			}
 		}
-		for i, r := range t.Repeated {
-			if r.Clock == own {
-				t.Repeated[i].Clock = copied
+		for _, periods := range [][]Period{t.Repeated, t.Awaited} {
+			for i, p := range periods {
+				if p.Clock == own {
+					periods[i].Clock = copied
+				}
 			}
 		}
 	}
@@ -285,6 +293,9 @@ func (s *script) describe(r Result) string {
 	addIf(r.Absence != "", "%s", r.Absence)
 	for _, u := range r.Unproved {
 		addIf(true, "%s from %s to %s", u.Cause, u.From.Time().Format(time.TimeOnly), u.To.Time().Format(time.TimeOnly))
+	}
+	for _, u := range r.Unlinked {
+		addIf(r.Verdict.Sound(), "a session may have passed from %s to %s", u.From.Time().Format(time.TimeOnly), u.To.Time().Format(time.TimeOnly))
 	}
 	for i, p := range r.Parts {
 		name := s.names[i]

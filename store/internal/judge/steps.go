@@ -83,15 +83,18 @@ func (d *day) restartOf(stored Restart) restart {
 	r := restart{clock: stored.Clock, stopped: stored.Stopped, started: stored.Started, wasSynchronized: stored.WasSynchronized}
 	for _, t := range d.ordered {
 		var ranBefore, runsAfter bool
+		var hadBegun bool // Heartbeats with the number 1 bridge no outage (rule 7).
 		for _, p := range t.Packets {
 			switch {
 			case p.Clock != r.clock, p.File == 0: // Another capture has received the packet, or its file is unknown.
 			case p.File < stored.FirstFile && p.IsCopied:
 				// The file number of a copied packet may be too low. Its time may lie after the restart, so r.stopped ignores it.
 				ranBefore = true
+				hadBegun = hadBegun || p.Next > 1
 			case p.File < stored.FirstFile:
 				r.stopped = max(r.stopped, p.Time)
 				ranBefore = true
+				hadBegun = hadBegun || p.Next > 1
 			default:
 				r.started = min(r.started, p.Time)
 				// A repeated end does not show that the take still runs. Nor does a heartbeat that goes on beside a later
@@ -104,7 +107,7 @@ func (d *day) restartOf(stored Restart) restart {
 		isUnplaced := !isTimed && !d.isOurCapture(r.clock) && slices.ContainsFunc(t.Packets, Packet.isOurs)
 		r.hasBefore = r.hasBefore || ranBefore || isUnplaced
 		r.hasAfter = r.hasAfter || runsAfter || isUnplaced
-		r.isBridged = r.isBridged || ranBefore && runsAfter
+		r.isBridged = r.isBridged || hadBegun && runsAfter
 	}
 	return r
 }
@@ -163,6 +166,6 @@ func (d *day) isCoveredElsewhere(r restart) bool {
 	for _, t := range others.withOnlyClock(ourClock).ordered {
 		others.receiving.Add(t.messages)
 	}
-	spans := func(t *take) bool { return t.active.From <= outage.From && outage.To <= t.active.To && !t.isReplaced }
+	spans := func(t *take) bool { return t.opening.To <= outage.From && outage.To <= t.active.To && !t.isReplaced }
 	return !others.receiving.Lacks(outage) || slices.ContainsFunc(others.ordered, spans)
 }

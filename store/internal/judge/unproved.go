@@ -88,7 +88,12 @@ func (d *day) unexcusedParts(gap, part Times) []Times {
 
 	// A failover or a few lost packets may interrupt the repetitions of an end. So short a pause is no sign of cut lines.
 	isBriefPause := gap.To-gap.From <= longestFailover && !d.watched.Lacks(gap)
+	isInOpening := !d.unlinked.Lacks(part) // Only heartbeats with the number 1 had arrived (rule 7).
 	switch {
+	case isInOpening && d.hasTradedBefore(part.From):
+		return d.outagesIn(part) // That is like an outage between two sessions.
+	case isInOpening:
+		return nil // That is like a late start, before the first session of the day.
 	case followsEnd && isBriefPause:
 		return nil
 	case beginsDay, isPruned && gap.From <= d.Hours.From:

@@ -115,11 +115,7 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if lacksAnnounced := min(announced.Next, l.HighWaterMark()) > l.Head(); lacksAnnounced {
 		t.Add(announced.Time)
 	}
-	lacksRefused := l.Refused > l.Head() // The disk could not take messages beyond the stored ones.
-	hasNoMessage := l.Bounds.Next == 0   // A refused heartbeat or end may then have shown the loss.
-	if lacksRefused || hasNoMessage {
-		t.Add(l.RefusedTime)
-	}
+	t.Add(l.RefusedTime)   // It still counts after a repair, whose estimated times may lie on a later date.
 	const hasWriter = true // So a provisional doubt, which its writer may still withdraw, does not count.
 	for _, d := range l.RemainingDoubts(hasWriter) {
 		if d.IsOpenLoss() { // It is a loss of unknown size after the last known message.

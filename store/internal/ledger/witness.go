@@ -50,6 +50,9 @@ type Witness struct {
 	// Repeated has the periods in which the site's lines kept delivering repetitions of the End of Session.
 	Repeated []Times `json:"repeated,omitempty"`
 
+	// Awaited has the periods in which the site's lines kept delivering heartbeats with the number 1.
+	Awaited []Times `json:"awaited,omitempty"`
+
 	// Offset is the site's time of a message minus the time of that message at the site Base, in nanoseconds. Both must have
 	// received the message from a line. An empty Base is the archive that stores the Witness. A Witness with an Offset has no
 	// other evidence.
@@ -81,11 +84,12 @@ func (w *Witness) Include(other Witness) {
 	w.Restarts = append(w.Restarts, other.Restarts...)
 	w.Watched = append(w.Watched, other.Watched...)
 	w.Repeated = append(w.Repeated, other.Repeated...)
+	w.Awaited = append(w.Awaited, other.Awaited...)
 }
 
 // IsEmpty reports whether the Witness has no evidence, but at most the names Source, Site and Base.
 func (w *Witness) IsEmpty() bool {
-	return len(w.Packets)+len(w.Timed)+len(w.Restarts)+len(w.Watched)+len(w.Repeated) == 0 && w.Offset == nil
+	return len(w.Packets)+len(w.Timed)+len(w.Restarts)+len(w.Watched)+len(w.Repeated)+len(w.Awaited) == 0 && w.Offset == nil
 }
 
 // A Restart is the change from one capture process of a site to its next one. If the clock was set back, Started may lie before Stopped.
