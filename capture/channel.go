@@ -82,6 +82,7 @@ type Channel struct {
 
 	// Other goroutines read these.
 	silences     atomic.Uint64 // counts the silences of all lines that have ended; each makes the healer (heal.go) search again
+	strays       atomic.Uint64 // the arbiter's counter at the last review
 	splitAt      atomic.Int64  // when a take began that a slower line has not reached yet, or 0; see awaitSlowLines
 	isRecovering atomic.Bool   // a recovery stream was delivering at the last review
 	isCreating   atomic.Bool   // Run waits until the disk has created a recording
@@ -303,6 +304,7 @@ func (c *Channel) review(now moldcast.Instant) {
 	c.noteOpening()
 	c.applyRules(now)
 	c.sample(now)
+	c.strays.Store(c.receiver.Arbiter.Counters.Strays)
 	c.isRecovering.Store(len(c.receiver.Recovering()) > 0)
 	openedAt, _ := c.expectsPackets(now) // It is 0 outside the trading hours, and if none are configured.
 	c.receiver.Arbiter.IsTrading = openedAt != 0
@@ -312,7 +314,7 @@ func (c *Channel) review(now moldcast.Instant) {
 	isBehind := c.congestedAt == c.batchAt || c.inbox.IsBehind()
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
-		t.Forget(rec.Floor()) // What retention has deleted must not be requested again.
+		t.NotePruned(rec.Floor()) // What retention has deleted must not be requested again.
 		rec.reportDiscontinuitiesIfDue()
 		// A verdict needs to know which lines have delivered, so the statistics are stored at once when a further line has.
 		isDue := now.Sub(rec.statsAt) >= statsEvery || c.countLinesOf(t) > rec.statsLines

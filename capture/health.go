@@ -273,8 +273,9 @@ func (c *Channel) warnOfCounters(now moldcast.Instant, stored Storage) {
 	if h.warnedAt != 0 && now.Sub(h.warnedAt) < warnEvery {
 		return
 	}
-	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible {
-		c.log.Warn("packets were dropped, because they do not fit the recorded sequence; check for another sender on the group, or a request server with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
+	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible || n.Strays > h.warned.Strays {
+		c.log.Warn("packets do not fit the recorded sequence, and the messages of the lines are kept as strays; check for another sender on the group, or a request server with another take",
+			"strays", n.Strays, "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}
 	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring { // A failed disk is reported as such.

@@ -347,7 +347,7 @@ func (r *recording) AddControl(m moldcast.ControlPacket) {
 	}
 }
 
-// Refuse does nothing, because the counters and a stored doubt already report a packet that contradicts the take.
+// Refuse does nothing, because the counters and a stored doubt already report a stray.
 func (r *recording) Refuse(*merge.Packet) {}
 
 // Withdraw cancels the End of Session.

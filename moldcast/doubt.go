@@ -8,7 +8,7 @@ import (
 
 // A Doubt is a reason not to call a recording complete, although no sequence number may be missing. The receiver has seen
 // something that the stored messages do not show, so the archive remembers it until a source of repairs, such as a
-// request server or another node, proves it harmless, or until a person accepts it. There are two kinds.
+// request server or another node, proves it harmless, or until a person accepts it. There are three kinds.
 //
 // A possible restart, which the code calls a discontinuity, is a place where the sender may have begun its numbers again.
 // The messages on its two sides would then be from different runs of the sender, or takes. Its Range begins with a message
@@ -16,6 +16,9 @@ import (
 //
 // A loss of unknown size means that packets were lost whose numbers nobody has seen. Its Range has one message: the first
 // one that was not known to exist.
+//
+// Strays are received messages that fit no take. They may be the only sign of another take. The Range of that doubt is like
+// that of a loss, at the time of the last stray.
 type Doubt struct {
 	Reason DoubtReason
 	Range  Range
@@ -44,6 +47,15 @@ const (
 	Unexplained DoubtReason = "unexplained" // A person has accepted files that differ from the audit log.
 )
 
+// The reasons that concern strays.
+const (
+	Strays     DoubtReason = "strays"      // The recording has strays. The doubt ends when takes hold the same bytes.
+	StraysLost DoubtReason = "strays_lost" // Strays were not kept, or only a supplier has them. That is a loss of unknown size.
+)
+
+// ConcernsStrays reports whether d has one of those reasons. No later packet of the take says anything about it.
+func (d Doubt) ConcernsStrays() bool { return d.Reason == Strays || d.Reason == StraysLost }
+
 // IsDiscontinuity reports whether d is a possible restart. An unknown reason counts as a loss.
 func (d Doubt) IsDiscontinuity() bool {
 	switch d.Reason {
@@ -66,7 +78,12 @@ func (d Doubt) MayBeConflict() bool { return d.Reason == Conflict || d.Reason ==
 func (d Doubt) IsOpenDiscontinuity() bool { return d.State == Open && d.IsDiscontinuity() }
 
 // IsOpenLoss reports whether d is a loss that nobody has explained or accepted.
-func (d Doubt) IsOpenLoss() bool { return d.State == Open && !d.IsDiscontinuity() }
+func (d Doubt) IsOpenLoss() bool {
+	return d.State == Open && !d.IsDiscontinuity() && d.Reason != Strays
+}
+
+// IsOpenLossAtHead reports whether d is an open loss of the packets after the last known message. A later packet shows its size.
+func (d Doubt) IsOpenLossAtHead() bool { return d.IsOpenLoss() && !d.ConcernsStrays() }
 
 // DoubtState says whether a Doubt still counts.
 type DoubtState string
@@ -97,6 +114,8 @@ func (d Doubt) Describe() string {
 		return "possible restart " + d.String()
 	case d.Reason == Unexplained:
 		return d.String()
+	case d.Reason == Strays:
+		return fmt.Sprintf("strays that no take holds, the last one after message %d", d.Range.First-1)
 	}
 	return "loss of unknown size " + d.String()
 }

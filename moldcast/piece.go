@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"encoding/binary"
 	"fmt"
 	"sort"
 )
@@ -74,6 +75,9 @@ func Below(pieces []Piece, next Seq) []Piece {
 }
 
 // ControlPacket is a received packet that uses up no sequence numbers, such as a heartbeat or an End of Session.
+//
+// A stray is kept in this form too. That is a packet whose messages are neither stored nor equal to stored ones, so its numbers
+// are not those of its recording. Next is then its first number, and Datagram has its framed messages.
 type ControlPacket struct {
 	Kind  Kind // not Data
 	Stamp Stamp
@@ -90,4 +94,14 @@ type ControlPacket struct {
 
 	// Datagram is the venue's packet, unless the other fields describe it.
 	Datagram []byte
+}
+
+// Piece returns the messages of a stray. They alias m.Datagram.
+func (m ControlPacket) Piece() Piece {
+	count := 0
+	for rest := m.Datagram; len(rest) >= LengthSize; count++ {
+		rest = rest[min(LengthSize+int(binary.BigEndian.Uint16(rest)), len(rest)):]
+	}
+	msgs, _ := ParseMessages(m.Datagram, count) // A malformed one has no messages.
+	return Piece{First: m.Next, Msgs: msgs, Time: m.Stamp, Arrival: m.Stamp, Line: m.Line}
 }

@@ -48,6 +48,7 @@ const (
 	Heartbeat
 	End         // End of Session
 	Unsequenced // Its messages use no sequence numbers. MoldUDP64 has no such packet.
+	Stray       // No sender uses this kind. A receiver gives it to a data packet that fits no take; see ControlPacket.
 )
 
 func (k Kind) String() string {
@@ -60,6 +61,8 @@ func (k Kind) String() string {
 		return "end"
 	case Unsequenced:
 		return "unsequenced"
+	case Stray:
+		return "stray"
 	}
 	return "kind(" + fmt.Sprint(uint8(k)) + ")"
 }

@@ -57,8 +57,9 @@ func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64
 // ones. Damaged unsequenced packets are logged and added to Info.UnsequencedLost.
 // It belongs to one goroutine.
 type ControlCursor struct {
-	view *View
-	from moldcast.Seq // see View.Controls
+	view        *View
+	from        moldcast.Seq // see View.Controls
+	wantsStrays bool         // It returns only strays, and else none.
 
 	files    []segment.ControlFile    // the files that remain; the first one is being read
 	done     int                      // how many control packets of files[0] were read since it was opened
@@ -72,7 +73,7 @@ type ControlCursor struct {
 	latest, since moldcast.Stamp
 }
 
-// Controls reads the control packets whose Next is at least from, so 0 selects all. It reads only
+// Controls reads the control packets whose Next is at least from, so 0 selects all but the strays. It reads only
 // the disk. A process that has just called Recording.AddControl must call Flush first.
 func (v *View) Controls(from moldcast.Seq) *ControlCursor {
 	c := &ControlCursor{view: v, from: from}
@@ -87,6 +88,39 @@ func (v *View) Controls(from moldcast.Seq) *ControlCursor {
 	}
 	c.files = segment.InOrderOfControls(c.files)
 	return c
+}
+
+// Strays reads the strays of the recording, file by file. In a bucket, it returns those of each node. Like Controls, it reads only
+// the disk.
+func (v *View) Strays() *ControlCursor {
+	c := &ControlCursor{view: v, wantsStrays: true}
+	stored := v.fileSet()
+	for _, s := range stored.segments {
+		if s.Controls.Strays > 0 {
+			c.files = append(c.files, segment.ControlFile{Rank: s.rank, Number: s.Number})
+		}
+	}
+	for _, r := range stored.runs {
+		c.files = append(c.files, segment.ControlFile{Number: r.journal.Number})
+	}
+	return c
+}
+
+// StrayBytes returns the framed bytes of all strays that the recording has ever kept. Strays returns fewer if some are pruned,
+// damaged, or not written yet.
+func (v *View) StrayBytes() (bytes uint64) {
+	v.locked(func(st *viewState) { bytes = st.ledger.StrayBytes })
+	return bytes
+}
+
+// All yields the remaining control packets. An error is the last thing that it yields.
+func (c *ControlCursor) All(yield func(moldcast.ControlPacket, error) bool) {
+	for {
+		m, err := c.Next()
+		if err == io.EOF || !yield(m, err) || err != nil {
+			return
+		}
+	}
 }
 
 // Next returns the next control packet, or io.EOF. Its datagram stays valid.
@@ -150,12 +184,15 @@ func (c *ControlCursor) pop() (m moldcast.ControlPacket, wanted bool) {
 	m = c.controls[0]
 	c.controls = c.controls[1:]
 	c.done++
+	wasReturned := c.done <= c.skip // before the file was opened again
+	if isStray := m.Kind == moldcast.Stray; isStray || c.wantsStrays {
+		return m, isStray == c.wantsStrays && !wasReturned
+	}
 	// segment.InOrderOfControls may have limited the file to the packets before a time.
 	if until := c.files[0].Until; until != 0 && m.Stamp >= until {
 		return m, false
 	}
 	c.latest = max(c.latest, m.Stamp)
-	wasReturned := c.done <= c.skip // before the file was opened again
 	lowerRankHasIt := c.since != 0 && m.Stamp <= c.since
 	return m, m.Next >= c.from && !wasReturned && !lowerRankHasIt
 }

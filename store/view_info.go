@@ -187,6 +187,7 @@ func (st *viewState) sumFiles(i *Info) (messages ledger.TimedRange, controls rec
 		i.BytesDisk += uint64(size)
 		i.Unsequenced += t.Controls.Unsequenced - damagedControls
 		i.UnsequencedLost += lostControls + damagedControls
+		i.Strays += t.Controls.Strays
 	}
 	for _, r := range st.runs {
 		add(&r.totals, r.size, r.notes.LostControls, r.damagedControls)
@@ -194,6 +195,7 @@ func (st *viewState) sumFiles(i *Info) (messages ledger.TimedRange, controls rec
 	for _, s := range st.segments {
 		if st.file(s.id()).Spare { // Another node has recorded the same packets, and they count only once.
 			add(&record.Totals{Bounds: s.Bounds}, s.Size, 0, 0)
+			i.Strays += s.Controls.Strays // Each node has its own.
 		} else {
 			add(&s.Totals, s.Size, s.LostControls, s.damagedControls)
 		}

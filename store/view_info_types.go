@@ -61,6 +61,9 @@ type Info struct {
 	// each line. UnsequencedLost counts those that were refused or found damaged.
 	Unsequenced     uint64 `json:"unsequenced,omitempty"`
 	UnsequencedLost uint64 `json:"unsequenced_lost,omitempty"`
+
+	// Strays counts the messages that have fitted no take, and are kept beside this one. See View.Strays.
+	Strays uint64 `json:"strays,omitempty"`
 }
 
 // Extent says which messages a recording has, and which it lacks.

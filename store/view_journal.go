@@ -140,7 +140,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 		switch rec.Kind {
 		case record.KindPackets:
 			r.addPackets(st, rec)
-		case record.KindControls:
+		case record.KindControls, record.KindStrays:
 			r.totals.Controls.Include(controls)
 		case record.KindNotes:
 			r.addNotes(st, at, notes)

@@ -29,7 +29,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 		d.Time = r.writer.now()
 	}
 	r.update(func(l *ledger.Ledger) bool {
-		if !d.IsDiscontinuity() {
+		if !d.IsDiscontinuity() && !d.ConcernsStrays() {
 			d.Range = l.AtHighWaterMark()
 			r.mayHaveLoss = true
 		}
@@ -55,10 +55,10 @@ func (r *Recording) noteHeadSeen(l *ledger.Ledger, at moldcast.Stamp) {
 	if !r.mayHaveLoss || r.writer.opts.Batch {
 		return
 	}
-	if l.SetDoubts(l.Doubts.Without(func(d moldcast.Doubt) bool { return d.IsOpenLoss() && d.Time < at })) {
+	if l.SetDoubts(l.Doubts.Without(func(d moldcast.Doubt) bool { return d.IsOpenLossAtHead() && d.Time < at })) {
 		r.reviseFacts(l)
 	}
-	r.mayHaveLoss = slices.ContainsFunc(l.Doubts, moldcast.Doubt.IsOpenLoss)
+	r.mayHaveLoss = slices.ContainsFunc(l.Doubts, moldcast.Doubt.IsOpenLossAtHead)
 }
 
 // SettleDoubt records the outcome of a doubt, which the state of d has: a repair has proved the recording right, or the doubt

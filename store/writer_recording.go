@@ -285,9 +285,13 @@ func (r *Recording) update(change func(l *ledger.Ledger) bool) {
 
 // AddControl records a packet that uses no sequence numbers, and copies its datagram of at
 // most 65,535 bytes. A control packet that is refused counts in Health.Dropped. An unsequenced
-// packet then also counts in Info.UnsequencedLost.
+// packet then also counts in Info.UnsequencedLost. A stray opens a doubt; see MaxStrayBytes.
 func (r *Recording) AddControl(m moldcast.ControlPacket) {
-	if m.Kind == moldcast.Data {
+	switch m.Kind {
+	case moldcast.Data:
+		return
+	case moldcast.Stray:
+		r.addStray(m)
 		return
 	}
 	refused := r.writer.gate.Admit() != nil || len(m.Datagram) > record.MaxDatagram
@@ -298,9 +302,7 @@ func (r *Recording) AddControl(m moldcast.ControlPacket) {
 		if refused {
 			r.refuseControl(l, m)
 		} else {
-			before := len(r.unwritten.controls)
-			r.unwritten.controls = record.AppendControl(r.unwritten.controls, m)
-			r.enqueue(int64(len(r.unwritten.controls) - before))
+			r.appendControl(m)
 			r.recordRefused(l)
 		}
 		if !m.Unnumbered && m.Next >= l.HighWaterMark() {
@@ -312,6 +314,13 @@ func (r *Recording) AddControl(m moldcast.ControlPacket) {
 		}
 		return l.AddControl(m)
 	})
+}
+
+// appendControl queues a control packet for the write loop. The caller holds the mutex.
+func (r *Recording) appendControl(m moldcast.ControlPacket) {
+	before := len(r.unwritten.controls)
+	r.unwritten.controls = record.AppendControl(r.unwritten.controls, m)
+	r.enqueue(int64(len(r.unwritten.controls) - before))
 }
 
 // refuseControl counts a control packet that is not stored.

@@ -2,7 +2,6 @@ package importer
 
 import (
 	"hash/maphash"
-	"io"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -47,6 +46,9 @@ func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 		group    string
 		datagram uint64
 	}{take: t, next: m.Next, stamp: m.Stamp, line: m.Line}
+	if m.Kind == moldcast.Stray { // Its copy on another line or in another file is the same stray.
+		return maphash.Bytes(controlSeed, m.Datagram) + uint64(m.Next)
+	}
 	if len(m.Datagram) > 0 {
 		key.take, key.next = nil, 0
 		key.datagram = maphash.Bytes(controlSeed, m.Datagram)
@@ -74,13 +76,13 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 		}
 	case moldcast.Unsequenced:
 		t.result.Unsequenced++
-	default:
+	case moldcast.Heartbeat:
 		t.result.Heartbeats++
 	}
 	c := t.channel
 	// Count the stored packets of each take that may hold m. In a feed without session names (Dated), that is any take.
 	c.controls.uncounted = slices.DeleteFunc(c.controls.uncounted, func(o *take) bool {
-		needed := o == t || c.feed.Dated()
+		needed := o == t || c.feed.Dated() || m.Kind == moldcast.Stray
 		if needed {
 			o.failOn(o.countControls())
 		}
@@ -88,8 +90,8 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	})
 	hash := t.hash(m, t.View().Groups())
 	n := c.controls.counts[hash]
-	// Each file counts from 0. Packets without a datagram cannot be distinguished, so only one of them is stored.
-	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 {
+	// Each file counts from 0. Packets without a datagram cannot be distinguished, so only one of them is stored, as of a stray.
+	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 || m.Kind == moldcast.Stray {
 		n.file, n.seen = file, 0
 	}
 	n.seen++
@@ -110,7 +112,7 @@ func (t *take) wasDownAt(end moldcast.ControlPacket) bool {
 // would otherwise pass for packets of the capture's lines, and an earlier time in a later file would look like a clock that
 // was set back.
 func (t *take) storeControl(m moldcast.ControlPacket) {
-	if t.isOfCapture {
+	if t.isOfCapture && m.Kind != moldcast.Stray {
 		if !t.contribution.hasControls() {
 			t.AddControlImport(t.contribution.fill, store.Times{}) // The times follow when the file has ended.
 		}
@@ -119,20 +121,22 @@ func (t *take) storeControl(m moldcast.ControlPacket) {
 	t.Recording.AddControl(m)
 }
 
-// countControls adds the stored control packets of t to the counts of its channel.
+// countControls adds the stored control packets and strays of t to the counts of its channel.
 func (t *take) countControls() error {
-	for cursor, groups := t.View().Controls(0), t.View().Groups(); ; {
-		m, err := cursor.Next()
-		if err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
+	v := t.View()
+	groups := v.Groups()
+	for _, cursor := range []*store.ControlCursor{v.Controls(0), v.Strays()} {
+		for m, err := range cursor.All {
+			if err != nil {
+				return err
+			}
+			hash := t.hash(m, groups)
+			n := t.channel.controls.counts[hash]
+			n.stored++
+			t.channel.setCount(hash, n)
 		}
-		hash := t.hash(m, groups)
-		n := t.channel.controls.counts[hash]
-		n.stored++
-		t.channel.setCount(hash, n)
 	}
+	return nil
 }
 
 func (c *channel) setCount(hash uint64, n controlCount) {

@@ -28,6 +28,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
@@ -345,6 +347,9 @@ func (im *importer) finish(ctx context.Context) (err error) {
 		refs = append(refs, r.Ref)
 	}
 	if err == nil {
+		err = im.settleStrays(ctx)
+	}
+	if err == nil {
 		err = im.Seal(im.archive, refs)
 	}
 	// This brings the views of the results up to date with the seal and the audit log, for addVerdicts.
@@ -354,4 +359,19 @@ func (im *importer) finish(ctx context.Context) (err error) {
 	closeErr := im.archive.Close()
 	im.report.addVerdicts()
 	return cmp.Or(err, closeErr)
+}
+
+// settleStrays ends the doubts about those strays of the opened takes for which the files have supplied a take.
+func (im *importer) settleStrays(ctx context.Context) error {
+	var refs []store.Ref
+	for _, t := range im.takes {
+		if t.Archive == im.archive && t.View().StrayBytes() > 0 {
+			refs = append(refs, t.Ref())
+		}
+	}
+	if len(refs) == 0 { // A query without names would select all recordings.
+		return nil
+	}
+	_, err := repair.SettleStrays(ctx, im.archive, remote.DialerOf(im.archive), store.Query{Refs: refs})
+	return err
 }

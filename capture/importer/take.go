@@ -257,9 +257,9 @@ func (t *take) Refuse(p *merge.Packet) {
 	case c.Same == p.Msgs.Len(): // All are stored already, so nothing is lost.
 		return
 	case c.Different == 0:
-		reason = fmt.Sprintf("%v: messages %v were not stored, because they follow a conflict or the End of Session", t.Ref(), p.Range())
-	case c.Same+c.Different < p.Msgs.Len():
-		reason += fmt.Sprintf(", so the rest of its packet (%v) may be lost", p.Range())
+		reason = fmt.Sprintf("%v: messages %v are kept only as strays, because they follow a conflict or the End of Session", t.Ref(), p.Range())
+	default:
+		reason += ", and is kept as a stray"
 	}
 	t.refusals++
 	im := t.channel.im

@@ -42,10 +42,14 @@ func (f *filler) inheritDoubts() {
 
 // concernsOurCopy reports whether a doubt of the source applies to our recording. A conflict does if we have copied one of its
 // outermost messages. A loss does if our last message is from that source, and we know nothing of what followed it.
+// Strays do if we have copied the message before them, because our own lines would otherwise have delivered them too.
 func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	v := f.w.View()
 	if isConflict := d.IsDiscontinuity(); isConflict {
 		return slices.ContainsFunc(conflictingMessages(d), f.isCopied)
+	}
+	if d.ConcernsStrays() {
+		return f.isCopied(min(d.Range.First, f.held.Bounds().Next) - 1)
 	}
 	_, hasEnded := v.Ended()
 	knowsMore := hasEnded || v.Extent().Next > d.Range.First || v.PacketTimes().To > d.Time

@@ -126,7 +126,9 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 
 // isLoss reports whether d is a loss that a source may explain. Unexplained is none: it records files that a person has
 // accepted.
-func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
+func isLoss(d moldcast.Doubt) bool {
+	return !d.IsDiscontinuity() && !d.ConcernsStrays() && d.Reason != moldcast.Unexplained
+}
 
 // adoptEnd turns the further messages of a source into a hole, and copies its End of Session.
 //

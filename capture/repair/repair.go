@@ -310,6 +310,9 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if f.w == nil { // The recording could not be opened.
 		return nil, err
 	}
+	if err == nil {
+		err = settleStrays(ctx, a, remote.DialerOf(a), f.w.Ref().Channel, f.w.View().PacketTimes())
+	}
 	j.hasReached = j.hasReached || slices.ContainsFunc(j.sources, func(src source) bool { return f.reaches(ctx, src) })
 	report.Result = f.Result.after(report.Result).after(j.Synced) // This combines the three results.
 	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.unreachable, j.Silent...))))

@@ -58,7 +58,7 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 	return errors.Join(report.failures...)
 }
 
-// CopyUnsequenced copies the packets of theirs that have no sequence number, which Sync and Fill do not fetch. Each goes to
+// CopyUnsequenced copies the strays of theirs and its packets without a sequence number, which Sync and Fill do not fetch. Each goes to
 // the one of takes that is nearest to its time.
 func (r ForRestore) CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error {
 	// A channelSync copies one channel from another site. Here it only needs the list of our recordings, pairing.ours.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
-	"io"
 	"math"
 	"slices"
 
@@ -21,7 +20,7 @@ import (
 //
 //   - The times and lines of our own packets. So where we have received the same message, our packet is stored instead of
 //     theirs.
-//   - Our unsequenced packets, which have no number and so cannot be requested. They are copied into the take of their time.
+//   - Our unsequenced packets and strays, which cannot be requested. They are copied into the take of their time.
 //
 // This file keeps both. It adds methods to three types. A pairing has compared our recordings with theirs: compared has each
 // pair, and redundant those of ours that must be replaced. A filler writes one new recording, and takes our packets from its
@@ -143,11 +142,12 @@ func (s *pairing) takesBeside(redundant *listing.Recording) []*listing.Recording
 	})
 }
 
-// copyUnsequenced stores each unsequenced packet of a redundant recording in the take of its time, unless that has
-// it already. No source sends such packets. The count of the lost ones moves too, because they fail the date.
+// copyUnsequenced stores each unsequenced packet and each stray of a redundant recording in the take of its time, unless that has
+// it already. No source sends such packets. What is known of the lost ones moves too, because they fail the date.
 func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Recording) error {
 	takes, info := c.pairing.takesBeside(redundant), redundant.View.Info()
-	if info.Unsequenced+info.UnsequencedLost == 0 {
+	lostStrays := filter(info.Doubts, func(d moldcast.Doubt) bool { return d.Reason == moldcast.StraysLost })
+	if info.Unsequenced+info.UnsequencedLost+info.Strays == 0 && len(lostStrays) == 0 {
 		return nil
 	}
 	nearest := func(at moldcast.Stamp) *listing.Recording {
@@ -159,19 +159,27 @@ func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Re
 			if lost < info.UnsequencedLost && overlap(take, redundant) >= 0 {
 				w.AddLostUnsequenced(info.UnsequencedLost - lost)
 			}
+			for _, d := range lostStrays {
+				if nearest(d.Time) == take && !hasSettled(w.View(), d) {
+					w.AddDoubt(d)
+				}
+			}
 			stored, err := countUnsequenced(takes) // An earlier attempt may have stored some.
 			if err != nil {
 				return err
 			}
 			return eachUnsequenced(redundant.View, func(m moldcast.ControlPacket, key uint64) error {
-				if nearest(m.Stamp) != take {
+				isPlaced := m.Kind == moldcast.Stray && isHeld(takes, m)
+				if nearest(m.Stamp) != take || isPlaced {
 					return nil
 				}
 				if stored[key] > 0 { // Equal packets may repeat, so each stored one accounts for only one.
 					stored[key]--
 					return nil
 				}
-				m.Next = min(m.Next, highest) // Its position must lie within this take.
+				if m.Kind == moldcast.Unsequenced {
+					m.Next = min(m.Next, highest) // Its position must lie within this take.
+				}
 				return addUnsequenced(ctx, w, c.Archive, m)
 			})
 		})
@@ -211,19 +219,18 @@ func countUnsequenced(takes []*listing.Recording) (map[uint64]int, error) {
 
 var datagramSeed = maphash.MakeSeed()
 
-// eachUnsequenced passes each unsequenced packet to use, with a key that is equal for equal datagrams with equal times.
+// eachUnsequenced passes each unsequenced packet and each stray to use, with a key that is equal for equal datagrams with equal times.
 // As in an import, each line and each site counts as its own packet, because a venue repeats such datagrams.
 func eachUnsequenced(v *store.View, use func(m moldcast.ControlPacket, key uint64) error) error {
-	for cursor := v.Controls(0); ; {
-		m, err := cursor.Next()
-		if err == io.EOF {
-			return nil
-		}
-		if err == nil && m.Kind == moldcast.Unsequenced {
-			err = use(m, maphash.Bytes(datagramSeed, m.Datagram)^uint64(m.Stamp))
-		}
-		if err != nil {
-			return err
+	for _, cursor := range []*store.ControlCursor{v.Controls(0), v.Strays()} {
+		for m, err := range cursor.All {
+			if err == nil && (m.Kind == moldcast.Unsequenced || m.Kind == moldcast.Stray) {
+				err = use(m, maphash.Bytes(datagramSeed, m.Datagram)^uint64(m.Stamp))
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
+	return nil
 }

@@ -115,7 +115,7 @@ func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, chann
 	c := &channelSync{Sync: s, site: site, query: queryFor(cs, channel, within)}
 	c.damage = s.checkUndamaged(channel, within)
 	err := c.run(ctx)
-	return errors.Join(c.damage, err, c.failure)
+	return errors.Join(c.damage, err, c.failure, settleStrays(ctx, s.Archive, s.Dial, channel, within))
 }
 
 // A channelSync is one call of Sync.Channel. Its pairing has our recordings and theirs, and knows which hold the same take.

@@ -258,8 +258,14 @@ func (d *delivery) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match 
 }
 
 func (d *delivery) AddControl(m moldcast.ControlPacket) {
-	if m.Kind == moldcast.End {
+	switch m.Kind {
+	case moldcast.End:
 		d.end = m.Next
+	case moldcast.Stray: // A Listener cannot keep it, so Run reports it.
+		l := d.listener
+		l.strayWarning.Do(func() {
+			l.cfg.Log.Warn("messages do not fit the session, and are not delivered", "range", new(m.Piece()).Range())
+		})
 	}
 }
 

@@ -29,6 +29,7 @@ const proofLimit = 15 * time.Second
 
 // ErrUnverified means that no number was missing, but that the messages may be from before and
 // after a restart of the sender. A request server that holds both sides rules that out.
+// Run also returns it after strays, which are messages of the session that fit neither a gap nor the delivered messages.
 var ErrUnverified = errors.New("the sender may have restarted within the delivered messages")
 
 // Further errors of Run. Test them with errors.Is.
@@ -105,6 +106,7 @@ type Listener struct {
 	warned       bool // about the current silence
 	stuckWarning sync.Once
 	lossWarning  rate.Sometimes
+	strayWarning rate.Sometimes
 }
 
 // Open joins the group. From then on, packets are buffered for Run. Call Run or Close afterwards.
@@ -133,7 +135,9 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 		return nil, errors.New("a listener cannot have a negative GapTimeout, Timeout or BufferBytes")
 	}
 	c.Log = sources.Log
-	l := &Listener{cfg: c, inbox: inbox, clock: sources.Clock, sources: sources, lossWarning: rate.Sometimes{First: 20, Interval: 10 * time.Second}}
+	l := &Listener{cfg: c, inbox: inbox, clock: sources.Clock, sources: sources}
+	l.lossWarning = rate.Sometimes{First: 20, Interval: 10 * time.Second}
+	l.strayWarning = rate.Sometimes{Interval: 10 * time.Second}
 	l.bufferLimit = min(cmp.Or(c.BufferBytes, defaultBufferBytes), math.MaxInt-reserveBytes) + reserveBytes
 	l.recent = recentMessages
 	l.isNamed = len(sources.Arbiter.Sessions) == 1
@@ -166,7 +170,7 @@ func (l *Listener) Close() error {
 // Run delivers the session, and closes the sockets. It returns nil only if each message up to
 // End of Session or Config.Count was passed to OnMessage or OnLoss. Otherwise it returns a [Loss],
 // the error of a callback or of ctx, or another error such as [ErrRestart] or [ErrReplaced]. If all was
-// delivered without a loss, but a restart is possible, it returns [ErrUnverified].
+// delivered without a loss, but a restart is possible, or if a stray was not delivered, it returns [ErrUnverified].
 //
 // An End of Session counts when no message has followed it for 1.25 s.
 // When ctx is done, all that has arrived is still delivered, and the open gaps count as lost. Close stops at once.
@@ -196,7 +200,7 @@ func (l *Listener) Run(ctx context.Context) error {
 		return errors.New("no snapshot has arrived, so nothing was delivered")
 	case l.doneAt == 0: // The run was stopped before the last message.
 		return ctx.Err()
-	case l.totals.Doubts > 0 && l.totals.Lost == 0:
+	case l.totals.Doubts > 0 && l.totals.Lost == 0, l.receiver.Arbiter.Counters.Strays > 0:
 		return ErrUnverified
 	}
 	return nil

@@ -18,6 +18,7 @@ type Summary struct {
 	Reconnects    uint64 `json:"reconnects"`     // failed connections to recovery streams
 	BufferDropped uint64 `json:"buffer_dropped"` // found the buffer full, and were requested again
 	Conflicts     uint64 `json:"conflicts"`      // contradict delivered messages
+	Strays        uint64 `json:"strays"`         // have arrived, but fit neither a gap nor the delivered messages; see ErrUnverified
 	Doubts        int    `json:"doubts"`         // possible restarts that are not ruled out
 
 	// These count packets.
@@ -44,7 +45,7 @@ func (l *Listener) Summary() Summary {
 		Session: session, Successor: l.totals.Successor,
 		Received: c.Messages + c.Duplicates, Delivered: l.totals.Delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
 		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: l.totals.Lost, NAKSent: c.NaksSent,
-		Streamed: c.Streamed, Reconnects: l.receiver.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,
+		Streamed: c.Streamed, Reconnects: l.receiver.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts, Strays: c.Strays,
 		Malformed: c.Malformed, WrongSession: c.WrongSession, QueueDropped: c.QueueDropped - bufferDropped, KernelDropped: c.KernelDropped,
 		SnapshotSeq: l.totals.SnapshotSeq, SnapshotRestarts: l.totals.SnapshotRestarts, Doubts: l.totals.Doubts,
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"syscall"
 	"time"
@@ -45,12 +46,44 @@ func (m *Cat) Add(ctx context.Context, v *store.View, cfg CatConfig) error {
 	if err != nil {
 		return err
 	}
-	c.visit = func(message *fields.Message) {
+	c.visit = m.printerOf(c)
+	c.atHole = func(h moldcast.Hole) { c.notef("hole %v (%s)", h.Range, h.Reason) }
+	return m.add(ctx, c)
+}
+
+func (m *Cat) printerOf(c *input) func(*fields.Message) {
+	return func(message *fields.Message) {
 		m.out.add(&c.printer, message)
 		m.Printed++
 	}
-	c.atHole = func(h moldcast.Hole) { c.notef("hole %v (%s)", h.Range, h.Reason) }
-	return m.add(ctx, c)
+}
+
+// PrintStrays prints the strays of a recording, in the order of their arrival. It ignores cfg.Range, and needs no Run.
+func (m *Cat) PrintStrays(ctx context.Context, v *store.View, cfg CatConfig) error {
+	if v.StrayBytes() == 0 {
+		return nil
+	}
+	cfg.Range = moldcast.Range{Next: math.MaxUint64}
+	c, err := newInput(v, cfg, m.out)
+	if err != nil {
+		return err
+	}
+	c.visit = m.printerOf(c)
+	if err := c.learnKeys(ctx, v.Extent().Next); err != nil {
+		return err
+	}
+	unread := v.StrayBytes()
+	for stray, err := range v.Strays().All {
+		if err != nil {
+			return err
+		}
+		c.visitPiece(new(stray.Piece()), c.Range.Next)
+		unread -= min(unread, uint64(len(stray.Datagram)))
+	}
+	if err := m.out.flush(); err != nil || unread == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; some strays of %v are pruned, damaged or not written yet; run `moldtape verify`", ErrIncomplete, v.Ref())
 }
 
 func (m *Cat) add(ctx context.Context, c *input) error {

@@ -60,13 +60,13 @@ func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, fields.
 	return protocol, calendar, nil
 }
 
-// CheckDoubts returns an error if some messages may mix two takes, or may have a loss of unknown size. No output can show that
+// CheckDoubts returns an error if some messages may mix two takes, or may have a loss of unknown size or strays. No output can show that
 // itself. It leaves out a doubt that a person has accepted, and a possible restart within a hole, because the hole shows that.
 func CheckDoubts(v *store.View, seqs moldcast.Range) error {
 	for _, d := range verify.OfRange(v, seqs).Doubts {
 		part := d.Range.Intersect(seqs)
 		isAtEdge, hasHole := part.Len() < 2, moldcast.CountIn(v.Coverage(), part) < part.Len()
-		if d.IsOpenLoss() || d.IsOpenDiscontinuity() && !isAtEdge && !hasHole {
+		if d.State == moldcast.Open && !d.IsDiscontinuity() || d.IsOpenDiscontinuity() && !isAtEdge && !hasHole {
 			return fmt.Errorf("%v: the messages are in doubt: %s; `moldtape repair` may settle that, and --allow-holes accepts them", v.Ref(), d.Describe())
 		}
 	}

@@ -284,6 +284,10 @@ func RefusedTime(v *store.View) (last moldcast.Stamp) {
 func (r *Recording) addDoubts(info store.Info) {
 	for _, d := range info.Doubts {
 		switch {
+		case d.ConcernsStrays(): // They are not among the messages, so a copy lacks them, and no boundary is in doubt.
+			d.Reason = moldcast.StraysLost
+			r.Inherited = append(r.Inherited, d)
+			continue
 		case d.Reason == moldcast.Unexplained: // Files differ from the audit log, so any message may have been changed.
 			d.Range = r.Extent
 		case d.MayBeConflict(), !d.IsDiscontinuity(): // A doubt that is no possible restart is a loss.
@@ -318,6 +322,7 @@ func bridgeableOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
 			return nil
 		case moldcast.Skipped, moldcast.Source:
 			ranges = append(ranges, d.Range)
+		case moldcast.Strays, moldcast.StraysLost: // That doubt stays, whatever becomes of the others.
 		default:
 			contradicted.Add(d.Range.Widen())
 		}

@@ -142,6 +142,9 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("repaired", "%s, with %s", term.Count(s.Repaired, "message"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
+	if s.Strays > 0 {
+		t.Rowf("strays", "%s that did not fit; `moldtape cat --strays` prints them", term.Count(s.Strays, "message"))
+	}
 	if !e.cfg.InBucket() {
 		state += ", in the folder " + e.cfg.ArchiveName()
 	}

@@ -34,6 +34,7 @@ type catCommand struct {
 	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols or SBE security ids."`
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
+	Strays  bool     `name:"strays" help:"Print the messages that arrived but fit no take, in place of the recorded ones."`
 
 	to            io.Writer      // stdout, or the buffer of a preview
 	upTo          moldcast.Stamp // the time of the last packet to print; store.Forever except in a preview
@@ -56,7 +57,7 @@ Several channels are merged by time, and each line then names its channel.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
-		groups: []string{rangeGroup + " symbol type schema follow allow-holes", fileGroup},
+		groups: []string{rangeGroup + " symbol type schema follow strays allow-holes", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -68,6 +69,9 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 		return err
 	}
 	c.Symbols = symbols
+	if c.Strays && (c.Follow || c.RangeFlags != RangeFlags{}) {
+		return usagef("--strays prints all strays of the recordings; want no --follow and no range with it")
+	}
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -75,13 +79,16 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	c.to = out
 	c.upTo = store.Forever
 	source := sourceNames{names: args, needed: args}
-	if c.mayPreview(args) {
+	if !c.Strays && c.mayPreview(args) {
 		source.preview = func(b importer.Beginning) { out.print(c.previewLines(ctx, b)) }
 		source.progress = func(_, _ uint64) { out.checkReader() }
 	}
 	// This opens the archive. If the arguments are capture files, it imports them into a temporary one.
 	err = c.withSource(reading, source, func(a *store.Archive, names []string) error {
 		out.endHoldingNotes()
+		if c.Strays {
+			return c.catStrays(ctx, a, names)
+		}
 		return c.cat(ctx, a, names)
 	})
 	err = out.finish(reading, err)
@@ -117,6 +124,39 @@ func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) 
 	return err
 }
 
+// catStrays prints the strays of whole recordings. A date selects each recording that reaches it.
+func (c *catCommand) catStrays(ctx context.Context, a *store.Archive, names []string) error {
+	selection, err := c.loadRecordings(a, names)
+	if err != nil {
+		return err
+	}
+	output := inspect.NewCat(a, c.to)
+	for _, v := range selection.Views {
+		cfg := c.config(moldcast.Range{})
+		if len(selection.Views) > 1 {
+			cfg.Channel = v.Ref().Channel
+		}
+		cfg.Schemas, err = c.schemasFor(v)
+		if err != nil {
+			return err
+		}
+		if err := output.PrintStrays(ctx, v, cfg); err != nil {
+			return err
+		}
+	}
+	if output.Printed == 0 {
+		c.notef("%s: no stray is kept, or none is selected", strings.Join(names, " "))
+	}
+	return nil
+}
+
+func (c *catCommand) config(seqs moldcast.Range) inspect.CatConfig {
+	return inspect.CatConfig{
+		Range: seqs, Symbols: c.Symbols, Types: splitNames(c.Types),
+		JSON: c.json, Zone: c.zone.Location, Notef: c.notef, Remarkf: c.remarkf,
+	}
+}
+
 // add passes a span to the output. With --follow, a live recording without messages is left for later, because its protocol
 // is detected from its messages.
 func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
@@ -124,10 +164,7 @@ func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 		return nil
 	}
 	c.seen[s.View.Ref()] = true
-	cfg := inspect.CatConfig{
-		Range: s.Seqs, Symbols: c.Symbols, Types: splitNames(c.Types),
-		JSON: c.json, Zone: c.zone.Location, Notef: c.notef, Remarkf: c.remarkf,
-	}
+	cfg := c.config(s.Seqs)
 	channel := s.Channel()
 	c.firstChannel = cmp.Or(c.firstChannel, channel)
 	if c.namesChannels || channel != c.firstChannel {

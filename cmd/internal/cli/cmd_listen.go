@@ -135,6 +135,8 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	case !c.needsAll():
 	case s.Lost > 0:
 		return fmt.Errorf(format, term.Count(s.Lost, "message")+" lost")
+	case s.Strays > 0:
+		return fmt.Errorf(format, term.Count(s.Strays, "stray message")+" did not fit the session, and may be of another take")
 	case s.Doubts > 0:
 		return fmt.Errorf(format, "the output may mix two takes, because the log names "+term.Count(s.Doubts, "possible restart"))
 	}
@@ -210,6 +212,9 @@ func printListened(w io.Writer, s listener.Summary) {
 	t.Rowf("gaps", "%s; %s recovered, with %s", term.Comma(s.Gaps), term.Count(s.Recovered, "message"), term.Count(s.NAKSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.WrongSession, "foreign or malformed packet"))
+	if s.Strays > 0 {
+		t.Rowf("strays", "%s that did not fit, and were not delivered", term.Count(s.Strays, "message"))
+	}
 	t.Row("lost", term.Count(s.Lost, "message"))
 	t.Flush()
 }

@@ -109,7 +109,6 @@ func formatReplay(text []byte, zone term.Zone) (string, error) {
 // recording, it lists the last one.
 func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tSEQUENCES\tGAPS\tHOLES\tLOST\tSYNC DELAY\tMSGS/S\tVERDICT")
-	defer t.Flush()
 	for _, c := range channels {
 		name, state := c.Channel, o.tiles[c.Channel].Word
 		rate := term.Comma(int64(c.Rate.Messages + 0.5))
@@ -128,6 +127,12 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 			// Only the first row has the figures of the channel.
 			name, state = "", ""
 			rate, lost = "", ""
+		}
+	}
+	t.Flush()
+	for _, c := range channels {
+		if c.Strays > 0 {
+			term.Fprintf(w, "%s: %s since the start; `moldtape cat --strays` prints them\n", c.Channel, term.Count(c.Strays, "stray message"))
 		}
 	}
 }

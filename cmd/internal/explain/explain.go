@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -35,10 +36,11 @@ const (
 	labelUnknownSender = "from an unknown sender"
 	labelOutage        = "an outage may hide messages"
 	labelLoss          = "loss of unknown size"
+	labelStrays        = "no take holds the strays, which `moldtape cat --strays` prints"
 )
 
 // labels has the order in which the reasons are printed, the most important one first.
-var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
+var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelStrays, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
 
 // VerdictLine is the last line of capture, import and sessions.
 func VerdictLine(list []store.Summary) string {
@@ -128,6 +130,7 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 		sum.PrunedMessages += r.PrunedMessages
 		sum.Unsequenced += r.Unsequenced
 		sum.UnsequencedLost += r.UnsequencedLost
+		sum.Strays += r.Strays
 		for _, h := range r.HoleList {
 			holes = append(holes, name+h.String())
 		}
@@ -140,6 +143,7 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1) // HeadSeq is exclusive.
 	}
 	findings += Counted(sum.Unsequenced, "unsequenced packet", "") + Counted(sum.UnsequencedLost, "unsequenced packet", " lost")
+	findings += Counted(sum.Strays, "stray message", "")
 	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" lost", holes) + Counted(sum.Awaited, "message", " still requested")
 	findings += Pruned(sum.PrunedMessages)
 	for _, label := range labels {
@@ -157,6 +161,8 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 			add(labelDiscontinuity, d.String())
 		case d.IsOpenLoss():
 			add(labelLoss, d.String())
+		case d.State == moldcast.Open:
+			add(labelStrays, "")
 		default:
 			add(labelAccepted, d.Describe())
 		}

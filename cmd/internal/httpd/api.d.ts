@@ -152,6 +152,7 @@ export interface CapturedChannel {
   malformed: number;
   implausible: number;
   conflicts: number;
+  strays: number;
   wrong_session: number;
 }
 

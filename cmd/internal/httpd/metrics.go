@@ -219,6 +219,7 @@ func (e emitter) traffic(c merge.Counters) {
 	e.counter("messages_total", "Messages stored.", c.Messages)
 	e.counter("bytes_total", "Payload bytes of the stored messages.", c.Bytes)
 	e.counter("malformed_total", "Packets that could not be parsed.", c.Malformed)
+	e.counter("strays_total", "Messages that fit no take, and are kept beside one.", c.Strays)
 	e.counter("kernel_dropped_total", "Packets that the kernel dropped because a receive buffer was full.", c.KernelDropped)
 	e.counter("queue_dropped_total", "Messages or packets dropped because a queue was full.", c.QueueDropped)
 	e.counter("gaps_opened_total", "Gaps that no other line has filled in time.", c.GapsOpened)

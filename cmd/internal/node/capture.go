@@ -182,6 +182,8 @@ func (n *Capture) channelJobs() (jobs []part) {
 	healed := channels.WithSources()
 	heal := func(ctx context.Context) { healed.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) }
 	jobs = append(jobs, newJob("heal", settingsOf(healed), heal))
+	settle := func(ctx context.Context) { channels.SettleStrays(ctx, n.Archive, remote.DialerOf(n.Archive)) }
+	jobs = append(jobs, newJob("strays", settingsOf(channels), settle))
 	// A channel with the key ack reports to its publisher which messages are on disk.
 	if slices.ContainsFunc(n.Config.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		acknowledge := func(ctx context.Context) { n.recorder.Acknowledge(ctx, channels) }

@@ -52,6 +52,7 @@ var facts = map[string]func(*inspection) any{
 
 	// These are members of the report.
 	"channels":       func(i *inspection) any { return len(i.content.days[i.day]) },
+	"messages":       func(i *inspection) any { return i.report.Messages },
 	"before_join":    func(i *inspection) any { return i.report.BeforeJoin },
 	"during_stop":    func(i *inspection) any { return i.report.DuringStop },
 	"lost_outside":   func(i *inspection) any { return i.report.LostOutside },
@@ -61,6 +62,7 @@ var facts = map[string]func(*inspection) any{
 
 	// These concern the whole archive.
 	"recordings":     func(i *inspection) any { return len(i.all.Infos()) },
+	"strays":         func(i *inspection) any { return len(i.content.isStray) },
 	"redundant":      func(i *inspection) any { return len(i.views(true)) },
 	"never_recorded": (*inspection).neverRecorded,
 	"witnesses":      func(i *inspection) any { return len(i.witnesses()) },

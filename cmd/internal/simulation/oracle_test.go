@@ -20,22 +20,23 @@ import (
 
 // The rules of the oracle. Each finding names one, and severityOf gives its kind.
 const (
-	completeIsTrue    = "wrong complete"
-	copyIsNoBetter    = "copy is better than its source"
-	bytesAreTrue      = "foreign bytes"
-	nothingIsLost     = "lost message"
-	archiveIsUsable   = "unreadable archive"
-	nothingIsReplaced = "replaced object"
-	restoreIsWhole    = "restore needs the bucket"
-	recorderRuns      = "capture has ended"
-	recorderListens   = "capture does not listen"
-	successIsTrue     = "wrong success"
-	commandsAreValid  = "command is refused"
-	sitesConverge     = "sites differ"
-	uploadsResume     = "bucket is behind"
-	goodDaysPass      = "good day fails"
-	oneCopySuffices   = "stored twice"
-	writingStops      = "endless writing"
+	completeIsTrue     = "wrong complete"
+	copyIsNoBetter     = "copy is better than its source"
+	bytesAreTrue       = "foreign bytes"
+	nothingIsLost      = "lost message"
+	nothingIsDiscarded = "discarded message"
+	archiveIsUsable    = "unreadable archive"
+	nothingIsReplaced  = "replaced object"
+	restoreIsWhole     = "restore needs the bucket"
+	recorderRuns       = "capture has ended"
+	recorderListens    = "capture does not listen"
+	successIsTrue      = "wrong success"
+	commandsAreValid   = "command is refused"
+	sitesConverge      = "sites differ"
+	uploadsResume      = "bucket is behind"
+	goodDaysPass       = "good day fails"
+	oneCopySuffices    = "stored twice"
+	writingStops       = "endless writing"
 )
 
 const (
@@ -63,6 +64,7 @@ type knowledge struct {
 	isLongAgo    map[*take]bool    // A restore has copied only messages that were over 12 hours old.
 	prunedBefore time.Time         // the latest limit of a prune
 	isPruned     map[*message]bool // It has left the archive rightly, so a restore needs --pruned to return it.
+	isOnlyStray  map[*message]bool // in the archive, at the last check
 	sessions     []string          // the names that the archive has shown
 	needsRepair  bool              // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
 	hasBegunAnew bool              // A lost disk was not restored or has gone back in time, so the site has had two archives.
@@ -109,7 +111,7 @@ func newKnowledge(s *site) knowledge {
 	return knowledge{
 		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
 		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, isLongAgo: map[*take]bool{}, roomSince: -time.Hour,
-		isPruned: map[*message]bool{},
+		isPruned: map[*message]bool{}, isOnlyStray: map[*message]bool{},
 	}
 }
 
@@ -452,7 +454,7 @@ func (s *site) checkDurable(l *ledger, c *content) {
 		isHeld := s.held[dayOf(m.packet.sent)] && l == s.inArchive
 		isOnlyInBucket := s.isDamaged && l == s.inArchive && s.inBucket.since[m] != 0 // A damaged manifest may have named that copy.
 		switch {
-		case c.isReadable[m], isOnlyInBucket:
+		case c.isReadable[m], c.isStray[m], isOnlyInBucket:
 		case s.mayDelete(m) && !isHeld && l != s.inBucket: // A later hold cannot keep it, even if it was only just stored.
 			delete(l.since, m)
 			s.isPruned[m] = s.isPruned[m] || l == s.inArchive
@@ -471,6 +473,32 @@ func (s *site) checkDurable(l *ledger, c *content) {
 		l.add(m, w.now())
 		l.exists = true
 		s.isPruned[m] = s.isPruned[m] && l != s.inArchive
+	}
+	for m := range c.isStray { // The backup, the bucket and a restore must keep them too.
+		l.add(m, w.now())
+		if l == s.inArchive {
+			s.isOnlyStray[m] = !c.isReadable[m]
+		}
+	}
+}
+
+// checkReceived demands that each received message is stored, equals a stored one, is a stray, or is counted as a loss. Unlike
+// checkDurable, it includes those that a full disk has refused. But a crash may leave no trace of the latest packets.
+func (s *site) checkReceived(c *content) {
+	if s.crashes > 0 {
+		return
+	}
+	var discarded []*message
+	for _, r := range s.receipts {
+		for _, m := range r.messages {
+			isAccounted := c.isReadable[m] || c.isStray[m] || c.countsAsLost(m) || s.mayDelete(m)
+			if !isAccounted && r.at != inPause {
+				discarded = append(discarded, m)
+			}
+		}
+	}
+	if len(discarded) > 0 {
+		s.plant.reportf(nothingIsDiscarded, "%s has no trace of %s", s.archive, describe(discarded))
 	}
 }
 
@@ -748,6 +776,7 @@ func (w *plant) writes() (counts []int) {
 
 func (s *site) checkHealed(c *content) {
 	w := s.plant
+	s.checkReceived(c)
 	for day := range w.days() {
 		verdict := worstOf(c.days[day])
 		w.outcome.counts["verdict "+string(verdict)]++
@@ -783,7 +812,7 @@ func (s *site) checkHealed(c *content) {
 		w.reportf(oneCopySuffices, "site %s still repeats %s", s.name, describe(repeated))
 	}
 	for m := range peer.inArchive.since {
-		if !c.isReadable[m] && !s.mayDelete(m) && !peer.mayDelete(m) {
+		if !c.isReadable[m] && !s.mayDelete(m) && !peer.mayDelete(m) && !peer.isOnlyStray[m] {
 			lacking = append(lacking, m)
 		}
 	}

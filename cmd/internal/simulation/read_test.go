@@ -22,13 +22,16 @@ import (
 
 // content is what a user can read from an archive, a backup or a bucket.
 type content struct {
-	isReadable map[*message]bool
-	copies     map[*message][]string    // the recordings that have it, and that count for a verdict
-	replayed   map[int]map[*message]int // by day; nil unless the check is thorough
-	foreign    []string                 // describes the messages that the venue has not sent with their numbers
-	days       map[int][]*verify.Day    // those that have closed, with one report for each unit
-	sessions   []string
-	err        error
+	isReadable     map[*message]bool
+	isStray        map[*message]bool
+	copies         map[*message][]string    // the recordings that have it, and that count for a verdict
+	replayed       map[int]map[*message]int // by day; nil unless the check is thorough
+	foreign        []string                 // describes the messages that the venue has not sent with their numbers
+	days           map[int][]*verify.Day    // those that have closed, with one report for each unit
+	holes          moldcast.Set             // of all recordings
+	hasUnknownLoss bool                     // A recording doubts messages whose numbers it does not know.
+	sessions       []string
+	err            error
 }
 
 // find returns the messages that the venue has sent with a number and some bytes. The caller holds the mutex.
@@ -63,7 +66,7 @@ func (c *content) identify(w *plant, where any, seq int, data []byte, fits func(
 // read opens a folder or a bucket with the clock and the disk of the site.
 func (s *site) read(name string, d depth) *content {
 	w := s.plant
-	c := &content{isReadable: map[*message]bool{}, copies: map[*message][]string{}, days: map[int][]*verify.Day{}}
+	c := &content{isReadable: map[*message]bool{}, isStray: map[*message]bool{}, copies: map[*message][]string{}, days: map[int][]*verify.Day{}}
 	var p *process
 	w.locked(func() { p = s.machine.newReader() })
 	defer w.locked(p.end)
@@ -94,7 +97,7 @@ func (s *site) read(name string, d depth) *content {
 // readLocal returns the messages for which a folder needs no bucket.
 func (s *site) readLocal(dir string) *content {
 	w := s.plant
-	c := &content{isReadable: map[*message]bool{}, copies: map[*message][]string{}}
+	c := &content{isReadable: map[*message]bool{}, isStray: map[*message]bool{}, copies: map[*message][]string{}}
 	var p *process
 	w.locked(func() { p = s.machine.newReader() })
 	defer w.locked(p.end)
@@ -122,9 +125,25 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 				}
 			}
 		}
+		c.addLosses(loaded.View(info.Ref()))
 		c.readUnsequenced(w, loaded.View(info.Ref()), info)
+		failure = errors.Join(failure, c.readStrays(w, loaded.View(info.Ref())))
 	}
 	return failure
+}
+
+func (c *content) addLosses(v *store.View) {
+	for _, h := range v.Holes() {
+		c.holes.Add(h.Range)
+	}
+	for _, d := range v.Info().Doubts {
+		mayHaveFilledHole := d.Reason == moldcast.Replaced // The messages of a later take may lie in the hole of a lost one.
+		c.hasUnknownLoss = c.hasUnknownLoss || d.IsOpenLoss() || mayHaveFilledHole
+	}
+}
+
+func (c *content) countsAsLost(m *message) bool {
+	return c.hasUnknownLoss || c.holes.Contains(moldcast.Seq(m.seq))
 }
 
 // mayArriveAt reports whether a stored time fits a packet. Only the day counts for the first take of a day,
@@ -151,6 +170,24 @@ func (c *content) readUnsequenced(w *plant, v *store.View, info store.Info) {
 			}
 		})
 	}
+}
+
+// readStrays finds the messages that are kept beside a recording. They count for no verdict, and no site copies them.
+func (c *content) readStrays(w *plant, v *store.View) error {
+	for stray, err := range v.Strays().All {
+		if err != nil {
+			return err
+		}
+		piece := stray.Piece()
+		w.locked(func() {
+			for seq := int(piece.First); piece.Msgs.Len() > 0; seq++ {
+				for _, m := range w.venue.find(seq, piece.Msgs.Next()) {
+					c.isStray[m] = true
+				}
+			}
+		})
+	}
+	return nil
 }
 
 func (c *content) add(m *message, in store.Info) {

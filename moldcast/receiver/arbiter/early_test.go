@@ -1,6 +1,7 @@
 package arbiter_test
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -71,13 +72,13 @@ func (v *lossyVenue) sendTake(letter byte, packets int) {
 	v.wait(time.Second)
 }
 
-// hasDiscarded reports whether a message has arrived, and is in no take.
+// hasDiscarded reports whether a message has arrived, and is neither in a take nor a stray.
 func (v *lossyVenue) hasDiscarded() bool {
 	for letter, arrived := range v.arrived {
 		discarded := arrived.Clone()
 		for _, t := range v.takes {
-			if stored := t.letters[letter]; stored != nil {
-				for _, r := range stored.Ranges() {
+			for _, kept := range []*moldcast.Set{t.letters[letter], t.strays[letter]} {
+				for _, r := range cmp.Or(kept, new(moldcast.Set)).Ranges() {
 					discarded.Remove(r)
 				}
 			}

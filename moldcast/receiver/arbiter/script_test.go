@@ -217,7 +217,7 @@ func (w *world) summary() (s string) {
 	}
 	counters, _ := json.Marshal(w.arbiter.Counters)
 	for _, m := range regexp.MustCompile(`"(\w+)":([1-9]\d*)`).FindAllStringSubmatch(string(counters), -1) {
-		if !slices.Contains([]string{"packets", "messages", "bytes", "gaps_recovered", "messages_repaired"}, m[1]) {
+		if !slices.Contains([]string{"packets", "messages", "bytes", "gaps_recovered", "messages_repaired", "strays"}, m[1]) {
 			s += m[1] + "=" + m[2] + " "
 		}
 	}

@@ -378,7 +378,7 @@ func (w *world) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}
-	t := &take{world: w, name: id.Session, unit: id.Unit, letters: map[byte]*moldcast.Set{}, times: map[Seq]moldcast.Stamp{}}
+	t := &take{world: w, name: id.Session, unit: id.Unit, letters: map[byte]*moldcast.Set{}, strays: map[byte]*moldcast.Set{}, times: map[Seq]moldcast.Stamp{}}
 	w.takes = append(w.takes, t)
 	return t, nil
 }
@@ -390,7 +390,7 @@ type take struct {
 	unit            uint32
 	unsequenced     int
 	held            moldcast.Set
-	letters         map[byte]*moldcast.Set
+	letters, strays map[byte]*moldcast.Set
 	times           map[Seq]moldcast.Stamp // of the packets of files, by their first message
 	first, end      Seq
 	time            moldcast.Stamp
@@ -499,11 +499,16 @@ func (t *take) Compare(first Seq, m moldcast.Messages) merge.Match {
 }
 
 func (t *take) AddControl(m moldcast.ControlPacket) {
-	if m.Kind == moldcast.End {
+	switch m.Kind {
+	case moldcast.End:
 		t.end = m.Next
-	} else if m.Kind == moldcast.Unsequenced {
+	case moldcast.Unsequenced:
 		t.unsequenced++
-	} else {
+	case moldcast.Stray:
+		letter := m.Datagram[moldcast.LengthSize]
+		t.strays[letter] = cmp.Or(t.strays[letter], new(moldcast.Set))
+		t.strays[letter].Add(new(m.Piece()).Range())
+	default:
 		t.heartbeats = append(t.heartbeats, m)
 	}
 }
@@ -522,6 +527,9 @@ func (t *take) String() string {
 		if ranges := t.letters[letter].Ranges(); len(ranges) > 0 {
 			parts = append(parts, fmt.Sprintf("%c%v", letter, ranges))
 		}
+	}
+	for _, letter := range slices.Sorted(maps.Keys(t.strays)) {
+		parts = append(parts, fmt.Sprintf("strays=%c%v", letter, t.strays[letter].Ranges()))
 	}
 	if t.unsequenced > 0 {
 		parts = append(parts, fmt.Sprint("unsequenced=", t.unsequenced))

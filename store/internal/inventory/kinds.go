@@ -170,7 +170,7 @@ func ChangeID(want, found string) string { return history.HashOf([]byte(want + f
 // WithRemedyFor returns f with the remedy that can prove that a lost or changed segment has cost no message.
 func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
 	switch {
-	case s.Controls.Unsequenced > 0: // These packets have no sequence numbers, so no source can be compared with them.
+	case s.Controls.Unsequenced+s.Controls.Strays > 0: // No source can supply these packets, or be compared with them.
 		f.Remedy = verdict.AcceptOnly
 	case s.IsLost(): // Its seal is lost too, and may have noted a possible restart at any message.
 		f.Remedy = verdict.CompareAll

@@ -21,7 +21,7 @@ func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:
 		return ledger.Notes{}, 0 < r.First && r.First < r.Next
-	case record.KindControls:
+	case record.KindControls, record.KindStrays:
 		return ledger.Notes{}, true
 	case record.KindNotes:
 		var n ledger.Notes // It is allocated, so the other kinds must not share it.

@@ -115,6 +115,8 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 	switch {
 	case d.Reason == moldcast.Unexplained:
 		return true // Files differ from the audit log, which may concern any message.
+	case d.ConcernsStrays():
+		return d.Time >= s.Date.From // That is the time of the last stray. The doubt does not say when the first one arrived.
 	case d.MayBeConflict():
 		return true // The wrong sender may also have supplied messages that the other one lost.
 	case d.Reason == moldcast.Skipped && slices.ContainsFunc(s.Skipped, isAcross):

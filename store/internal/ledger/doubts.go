@@ -10,11 +10,12 @@ import (
 // maxDoubts bounds the doubts of a recording, because each change stores all of them.
 const maxDoubts = 100
 
-// Doubts lists what the sequence numbers of one recording cannot show. There are two kinds:
+// Doubts lists what the sequence numbers of one recording cannot show. There are three kinds:
 //
 //   - A discontinuity is a possible restart of the sender. If 3 is followed by 7 after an outage, the two messages may belong
 //     to different runs of numbers, and the doubt has the range 3..7.
 //   - A loss of unknown size follows the last known message, such as when the host has dropped packets.
+//   - Strays are messages that fit no take. Like a loss, they have one doubt for all, which each further one replaces.
 //
 // A doubt is open until a repair proves it harmless or a person accepts it. A provisional one counts only if its writer stops
 // without removing it. A doubt must never get lost, so a list that grows too long is merged into wider doubts.
@@ -210,7 +211,7 @@ func (l *Ledger) RemainingDoubts(writing bool) []moldcast.Doubt {
 	}
 	remaining := []moldcast.Doubt{}
 	for _, d := range doubts {
-		if d.IsOpenLoss() {
+		if d.IsOpenLossAtHead() {
 			d.Range = l.AtHighWaterMark() // Packets from before the loss may have been stored since.
 		}
 		// An End of Session shows how many messages the host has dropped, so they count as a hole instead.

@@ -35,6 +35,9 @@ type Facts struct {
 	// It gives that loss a date even if nothing else was stored.
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"`
 
+	// StrayBytes counts the framed bytes of all strays that were ever kept. So a reader can tell whether it has found them all.
+	StrayBytes uint64 `json:"stray_bytes,omitempty"`
+
 	// CopyOf is set if a repair has created the recording. It names the original, also in a copy of a copy.
 	CopyOf string `json:"copy_of,omitempty"`
 
@@ -100,6 +103,7 @@ func (f *Facts) Merge(o Facts) {
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
 	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)
+	f.StrayBytes = max(f.StrayBytes, o.StrayBytes)
 	f.Doubts = f.Doubts.Merge(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.CopyOf = cmp.Or(f.CopyOf, o.CopyOf)

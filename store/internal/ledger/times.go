@@ -118,7 +118,7 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	t.Add(l.RefusedTime)   // It still counts after a repair, whose estimated times may lie on a later date.
 	const hasWriter = true // So a provisional doubt, which its writer may still withdraw, does not count.
 	for _, d := range l.RemainingDoubts(hasWriter) {
-		if d.IsOpenLoss() { // It is a loss of unknown size after the last known message.
+		if d.State == moldcast.Open && !d.IsDiscontinuity() { // A loss of unknown size or a stray may follow the last message.
 			t.Add(d.Time)
 		}
 	}

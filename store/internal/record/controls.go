@@ -10,6 +10,7 @@ import (
 
 // This file encodes control packets: heartbeats, Ends of Session and unsequenced data, which use no sequence numbers. They are
 // stored so that a replay can send them again, and because their times show that the feed was received while it was idle.
+// Strays have the same encoding, in records of their own.
 //
 //	u8 kind and flags | u8 line | u64 next sequence | i64 time | only with hasDatagram: u16 size, the datagram
 
@@ -54,6 +55,14 @@ func ParseControls(b []byte) iter.Seq2[moldcast.ControlPacket, int] {
 	}
 }
 
+// KindOf returns the kind of the record that holds a control packet.
+func KindOf(m moldcast.ControlPacket) Kind {
+	if m.Kind == moldcast.Stray {
+		return KindStrays
+	}
+	return KindControls
+}
+
 // AppendControlRecords divides encoded control packets into records, whose bodies alias b. Next
 // of a record is the highest Next among its control packets.
 func AppendControlRecords(dst []Record, b []byte) []Record {
@@ -61,8 +70,8 @@ func AppendControlRecords(dst []Record, b []byte) []Record {
 	for m, size := range ParseControls(b) {
 		isFirst := end == 0
 		overflows := end+size-start > controlsPerRecord
-		if isFirst || overflows {
-			dst = append(dst, Record{Kind: KindControls})
+		if isFirst || overflows || KindOf(m) != dst[len(dst)-1].Kind {
+			dst = append(dst, Record{Kind: KindOf(m)})
 			start = end
 		}
 		end += size

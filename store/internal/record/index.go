@@ -68,7 +68,7 @@ func (x *Index) Len() int { return x.extents.Len() }
 func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }
 	switch kind {
-	case KindControls, KindPackedControls:
+	case KindControls, KindPackedControls, KindStrays:
 		// An extent has at most one packed (compressed) record, which bounds the memory of a read.
 		if n := len(x.ControlExtents); n == 0 || kind == KindPackedControls || !fits(&x.ControlExtents[n-1]) {
 			x.ControlExtents = append(x.ControlExtents, Extent{})

@@ -12,8 +12,11 @@ var controlDecompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSi
 // A ControlPacker compresses control packets. The zero value is ready for use. One goroutine owns it.
 type ControlPacker struct{ compressor *zstd.Encoder }
 
-// Pack compresses a record of KindControls, unless that gains nothing.
+// Pack compresses a record of KindControls, unless that gains nothing. Other records stay as they are.
 func (p *ControlPacker) Pack(r Record) Record {
+	if r.Kind != KindControls {
+		return r
+	}
 	if p.compressor == nil {
 		p.compressor, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false), zstd.WithWindowSize(extentSize))
 	}
@@ -27,7 +30,7 @@ func (p *ControlPacker) Pack(r Record) Record {
 // encodedControls returns the input of ParseControls. It is nil for other kinds, and for damage.
 func (r Record) encodedControls() []byte {
 	switch r.Kind {
-	case KindControls:
+	case KindControls, KindStrays:
 		return r.Body
 	case KindPackedControls:
 		if body, err := controlDecompressor.DecodeAll(r.Body, nil); err == nil {

@@ -43,10 +43,11 @@ const (
 	KindNotes                          // ledger.Notes as JSON
 	KindBytes                          // a piece of a snapshot
 	KindPackedControls                 // the body of KindControls as a zstd frame; only in segments
+	KindStrays                         // as KindControls, but only strays; a reader that does not know them must not take them for heartbeats
 )
 
 // IsKnown is false for a kind that a later version has added.
-func (k Kind) IsKnown() bool { return KindPackets <= k && k <= KindPackedControls }
+func (k Kind) IsKnown() bool { return KindPackets <= k && k <= KindStrays }
 
 // Sizes of a record in bytes.
 const (

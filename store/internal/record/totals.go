@@ -34,10 +34,17 @@ type ControlTotals struct {
 
 	// Last is the time of the latest control packet that a line has delivered. A capture was still running then.
 	Last moldcast.Stamp `json:"last,omitempty"`
+
+	// Strays counts the messages of the strays. No other member includes them.
+	Strays uint64 `json:"strays,omitempty"`
 }
 
 // Count adds one control packet.
 func (t *ControlTotals) Count(m moldcast.ControlPacket) {
+	if m.Kind == moldcast.Stray {
+		t.Strays += uint64(m.Piece().Msgs.Len())
+		return
+	}
 	if m.Kind == moldcast.Unsequenced {
 		t.Unsequenced++
 		t.UnsequencedTimes.Add(m.Stamp)
@@ -59,11 +66,12 @@ func (t *ControlTotals) Include(o ControlTotals) {
 	t.Announced.Include(o.Announced)
 	t.Times.Include(o.Times)
 	t.Last = max(t.Last, o.Last)
+	t.Strays += o.Strays
 }
 
-// ControlTotals counts the control packets of a record of KindControls. Other records have none.
+// ControlTotals counts the control packets of a record of KindControls or KindStrays. Other records have none.
 func (r Record) ControlTotals() (t ControlTotals) {
-	if r.Kind != KindControls {
+	if r.Kind != KindControls && r.Kind != KindStrays {
 		return t
 	}
 	for m := range ParseControls(r.Body) {

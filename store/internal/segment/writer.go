@@ -136,20 +136,27 @@ func (w *Writer) writeBlock(b openBlock) error {
 	return w.addRecord(keyBlock, uint64(r.First), r)
 }
 
-// AddControls adds one record of control packets. They follow all packets.
+// AddControls adds control packets, which follow all packets. They form one record, unless there are strays among them.
 func (w *Writer) AddControls(controls []moldcast.ControlPacket) error {
-	if err := w.finishBlocks(); err != nil || len(controls) == 0 {
+	if err := w.finishBlocks(); err != nil {
 		return err
 	}
-	r := record.Record{Kind: record.KindControls}
-	for _, m := range controls {
-		r.Next = max(r.Next, m.Next)
-		r.Body = record.AppendControl(r.Body, m)
-		w.Seal.Controls.Count(m)
-	}
 	w.Seal.Counts.AddControls(controls)
-	w.Seal.LastControl = max(w.Seal.LastControl, r.Next)
-	return w.addRecord(keyControls, uint64(len(w.rows)), w.packer.Pack(r))
+	for len(controls) > 0 {
+		r := record.Record{Kind: record.KindOf(controls[0])}
+		for ; len(controls) > 0 && record.KindOf(controls[0]) == r.Kind; controls = controls[1:] {
+			r.Next = max(r.Next, controls[0].Next)
+			r.Body = record.AppendControl(r.Body, controls[0])
+			w.Seal.Controls.Count(controls[0])
+		}
+		if r.Kind == record.KindControls {
+			w.Seal.LastControl = max(w.Seal.LastControl, r.Next)
+		}
+		if err := w.addRecord(keyControls, uint64(len(w.rows)), w.packer.Pack(r)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {

@@ -17,7 +17,7 @@ type Verdict string
 const (
 	Complete   Verdict = "complete"   // Every message from the first to the end is stored and unchanged, and all are of one take.
 	Intact     Verdict = "intact"     // Nothing is known to be lost or wrong, but that is no proof.
-	Unverified Verdict = "unverified" // There is a possible restart, or a time within the trading hours that nothing proves.
+	Unverified Verdict = "unverified" // There is a possible restart, a stray, or a time within the trading hours that nothing proves.
 	Incomplete Verdict = "incomplete" // There is a hole, a loss of unknown size, or a damaged, replaced or missing file.
 )
 
@@ -59,7 +59,7 @@ type Evidence struct {
 	Missing uint64 // messages in holes, and lost unsequenced packets
 	Damaged bool   // a file has a fault
 
-	// Doubts are possible restarts and losses of unknown size. One is open until it is ruled out or a person accepts it.
+	// Doubts are possible restarts, strays and losses of unknown size. One is open until it is ruled out or a person accepts it.
 	Doubts []moldcast.Doubt
 }
 
@@ -69,7 +69,7 @@ func Of(e Evidence) Verdict {
 	switch {
 	case e.Missing > 0, e.Damaged, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenLoss):
 		return Incomplete
-	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
+	case slices.ContainsFunc(e.Doubts, func(d moldcast.Doubt) bool { return d.State == moldcast.Open }):
 		return Unverified
 	case isWhole && len(e.Doubts) == 0: // Even an accepted doubt prevents the proof.
 		return Complete

@@ -248,7 +248,8 @@ function remarksRow(c) {
     in_conflict: c.conflicts,
     of_another_session: c.wrong_session,
   });
-  if (discarded) remarks.push(`Discarded since the start: ${discarded}.`);
+  if (discarded) remarks.push(`Not recorded since the start: ${discarded}.`);
+  if (c.strays) remarks.push(`Stray messages, which fit no take and are kept beside one: ${number(c.strays)}.`);
   const notes = remarks.map(text => note('idle', text));
   return notes.length > 0 && h('tr.wide', {key: c.channel}, h('td', {colspan: capturedColumns.length}, notes));
 }

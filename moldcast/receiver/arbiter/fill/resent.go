@@ -204,7 +204,7 @@ func (rp *repairer) resenderOf(p *merge.Packet) *resender {
 func (rp *repairer) disputeResent(by *resender, p *merge.Packet) {
 	rp.channel.Counters.Packets++
 	rp.channel.Counters.Conflicts += uint64(p.Msgs.Len())
-	rp.take.Writer.Refuse(p)
+	rp.take.Refuse(p)
 	by.differs = true
 	by.equal = 0
 	rp.take.Discontinuities.Open(moldcast.Conflict, by.filled)
@@ -252,7 +252,7 @@ func (f *Filler) StoreAnswers(force bool) {
 		case t == nil || !t.HasStarted() || t.TimeApart(p) >= continuity.NewDay:
 			f.router.Route(p) // No take is near, so p counts as a packet of a line, and may begin one.
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
-			t.Writer.Refuse(p)
+			t.Refuse(p)
 		default:
 			f.channel.File = p.File
 			f.of(t).noteAnswerOfFile(p)

@@ -110,6 +110,9 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 		t.channel.Counters.Duplicates += uint64(same)
 		snd.conflicts = 0
 	} else {
+		if p.First < t.deletedBelow { // Nothing is left to compare these messages with.
+			t.Refuse(p)
+		}
 		stored = t.Store(p.Piece(), gap.Live)
 	}
 	// Only a packet near or below a discontinuity can rule it out. Nearly all packets are above them, and skip the work.
@@ -157,15 +160,16 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	}
 }
 
-// RecordConflict handles a packet that has other bytes for stored messages. The stored bytes stay, and the place becomes a
-// discontinuity. The packet may come from a standby that has taken over, so its messages above the head are still stored.
+// RecordConflict handles a packet that has other bytes for stored messages. The stored bytes stay, those of the packet
+// become strays, and the place becomes a discontinuity. The packet may come from a standby that has taken over, so its messages above the head are still stored.
 func (t *Take) RecordConflict(snd *Sender, p *Packet) {
-	t.channel.File = p.File
 	snd.conflicts++
-	t.Writer.Refuse(p)
+	belowHead := p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
+	contradicting, _ := p.Msgs.Split(int(belowHead))
+	t.refuse(p, contradicting)
 	t.Continuity.NoteConflict(&snd.Continuity, p.Range())
 	t.channel.Counters.Packets++
-	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
+	t.channel.Counters.Conflicts += belowHead
 	if p.Range().Next > t.Head {
 		rest := p.Piece()
 		rest.Cut(int(t.Head - p.First))

@@ -133,8 +133,9 @@ type Counters struct {
 	QueueDropped    uint64 `json:"queue_dropped"`     // messages or packets dropped because a queue was full
 	KernelDropped   uint64 `json:"kernel_dropped"`    // packets that the kernel dropped because a receive buffer was full
 	Malformed       uint64 `json:"malformed"`         // packets that could not be parsed
-	Implausible     uint64 `json:"implausible"`       // packets ignored because no other packet confirmed their sequence numbers
+	Implausible     uint64 `json:"implausible"`       // packets whose sequence numbers no other packet confirmed
 	Conflicts       uint64 `json:"conflicts"`         // messages in packets that contradict stored messages
+	Strays          uint64 `json:"strays"`            // messages that fit no take, and are kept beside one
 	WrongSession    uint64 `json:"wrong_session"`     // packets of a session or sender that is not recorded
 	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
 	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line

@@ -54,6 +54,9 @@ type Take struct {
 	sendersOn []*Sender  // the buffer for the result of SendersOn, which must not allocate
 	lineWaits []lineWait // for each line, if there are several
 
+	deletedBelow moldcast.Seq  // see NotePruned
+	strays       *recentStrays // nil before the first one
+
 	channel   *Channel
 	repairs   Repairs
 	lineStats *measure.Lines
@@ -115,6 +118,7 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	t.Pruned = history.Pruned
 	t.First = h.First
 	t.RaiseFloor(h.Floor)
+	t.deletedBelow = h.Floor
 	t.HighWaterMark = h.HighWaterMark
 	t.End, t.Ended = h.End, h.Ended
 	t.HeadStamp = h.HeadTime.Shift(-h.Skew) // Stored times may be a card's, but the arbiter uses the host's.
@@ -158,6 +162,12 @@ func (t *Take) Forget(floor moldcast.Seq) {
 		t.HighWaterMark = max(t.HighWaterMark, floor)
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: floor})
 	}
+}
+
+// NotePruned is Forget for the messages that retention has deleted. A line that delivers their numbers again has strays.
+func (t *Take) NotePruned(floor moldcast.Seq) {
+	t.deletedBelow = floor
+	t.Forget(floor)
 }
 
 // JoinAt stops requesting the messages below first. Unlike Forget, it still lets a source supply them.

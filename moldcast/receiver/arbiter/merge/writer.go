@@ -31,7 +31,7 @@ type TakeWriter interface {
 	// Start sets the first sequence, or lowers it.
 	Start(first moldcast.Seq)
 
-	// AddControl copies a heartbeat, an unsequenced packet or a confirmed End of Session.
+	// AddControl copies a heartbeat, an unsequenced packet, a stray or a confirmed End of Session.
 	AddControl(m moldcast.ControlPacket)
 
 	// Withdraw cancels the End of Session and the lost ranges above the highest stored message, because a later packet has
@@ -61,7 +61,7 @@ type TakeWriter interface {
 	// AddLineStats receives the quality of the lines for each second, usually about two seconds later.
 	AddLineStats(s measure.Second)
 
-	// Refuse receives a packet that contradicts the take.
+	// Refuse receives each packet with strays, also the copy of another line. AddControl stores them.
 	Refuse(p *Packet)
 
 	// SetCurrent says whether this take, of all with its session name, is the one that answers requests.

@@ -19,7 +19,7 @@ import (
 //	continueTarget   stores the packets in the target
 //	move             stores them in another open take, such as one that a faster line has begun
 //	beginTake        creates a take for them
-//	reject           discards and counts them
+//	reject           keeps their messages as strays
 //
 // pr.same, pr.different and pr.fills count the packets of a probation that equal stored messages of the target, contradict
 // them, or fit a hole. The channel is Offline in an import of files.
@@ -240,7 +240,7 @@ func (r *Router) endUnconfirmed(snd *sender) {
 	}
 }
 
-// reject discards the probation of snd.
+// reject keeps the messages in the probation of snd as strays.
 func (r *Router) reject(snd *sender) {
 	pr := snd.probation
 	packets := r.endProbation(snd)
@@ -258,6 +258,15 @@ func (r *Router) reject(snd *sender) {
 		default:
 			r.channel.Counters.Implausible++
 		}
+		r.keepStray(pr.target, &p.Packet)
+	}
+}
+
+// keepStray stores the messages of p beside the take t, unless an open take holds them. t may be nil only if p has none.
+func (r *Router) keepStray(t *merge.Take, p *merge.Packet) {
+	holdsIt := func(o *merge.Take) bool { return o.Holds(p) }
+	if p.Kind == moldcast.Data && !slices.ContainsFunc(r.Takes, holdsIt) {
+		t.Refuse(p)
 	}
 }
 

@@ -63,7 +63,7 @@ func (r *Router) routeIfImported(snd *sender, p *merge.Packet) bool {
 }
 
 // storeUnconfirmed ends a probation (packets that wait for a decision) which is too short to count as a stream. A capture
-// would discard it. The messages of a file cannot be requested later, so they are stored unless something contradicts
+// would keep it as strays. The messages of a file cannot be requested later, so they are stored unless something contradicts
 // them.
 func (r *Router) storeUnconfirmed(snd *sender) {
 	pr, t := snd.probation, snd.probation.target
@@ -81,7 +81,7 @@ func (r *Router) storeUnconfirmed(snd *sender) {
 		if isHarmless || pr.different == 0 && !t.EndsBefore(&p.Packet) {
 			r.accept(t, stray, &p.Packet)
 		} else {
-			t.Writer.Refuse(&p.Packet)
+			r.keepStray(t, &p.Packet)
 		}
 	}
 }

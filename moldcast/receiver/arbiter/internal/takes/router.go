@@ -112,8 +112,12 @@ func (r *Router) Finish() {
 		r.DecideAll(force)
 	}
 	for _, snd := range r.senders {
-		if snd.probation != nil {
-			snd.probation.Discard(r.channel)
+		switch pr := snd.probation; {
+		case pr == nil:
+		case pr.target != nil:
+			r.reject(snd)
+		default: // The archive has failed to create the first take.
+			pr.Discard(r.channel)
 			r.endProbation(snd)
 		}
 	}
@@ -128,6 +132,9 @@ func (r *Router) Route(p *merge.Packet) {
 	snd := r.senderOf(p)
 	if snd == nil {
 		r.channel.Counters.WrongSession++
+		if r.Current != nil {
+			r.keepStray(r.Current, p)
+		}
 		return
 	}
 	if r.channel.Feed.RollsOver {
