@@ -120,6 +120,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
 	}
+	cfg.Receiver.Arbiter.PeriodAt = c.periodAt
 	cfg.Receiver.Congested = c.congested
 	cfg.Receiver.StepEvery = reviewEvery / 2
 	if cfg.RecordLines {
@@ -131,6 +132,10 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 		c.acks, err = newAcker(cfg.Acks, c.log)
 	}
 	return c, err
+}
+
+func (c *Channel) periodAt(at moldcast.Stamp) moldcast.Period {
+	return hours.Periods{Lasts: cmp.Or(c.cfg.SessionLasts, c.feed.Lasts), Calendar: *c.calendar.Load(), Zone: c.cfg.Zone}.At(at)
 }
 
 // started returns the start of the watch.

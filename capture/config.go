@@ -78,6 +78,10 @@ type Config struct {
 	// Calendar, if it is set, says when packets are expected. A Node stores it in the archive, and replaces it at each Reload.
 	Calendar hours.Calendar
 
+	// SessionLasts and Zone divide time into periods, together with the Calendar. The defaults are the feed's value, and UTC.
+	SessionLasts moldcast.Lasts
+	Zone         *time.Location
+
 	// A Node compares these two to find out whether a channel has changed. Settings describes what the user has
 	// written. Inputs has a comparable value for each thing that the host has provided, such as a password.
 	Settings string

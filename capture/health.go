@@ -274,7 +274,7 @@ func (c *Channel) warnOfCounters(now moldcast.Instant, stored Storage) {
 		return
 	}
 	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible || n.Strays > h.warned.Strays {
-		c.log.Warn("packets do not fit the recorded sequence, and the messages of the lines are kept as strays; check for another sender on the group, or a request server with another take",
+		c.log.Warn("packets do not fit the recorded sequence, and any messages in them are kept as strays; check for another sender on the group, or a request server with another take",
 			"strays", n.Strays, "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}

@@ -172,9 +172,9 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 
 // idleUntil returns until when stored heartbeats show that the take was still running. That matters after a long time without
 // messages, which would otherwise begin a new take. Packets wait while it reads the heartbeats. So it returns 0 without reading
-// if the highest message is more recent than continuity.NewDay.
+// if the highest message is more recent than moldcast.ShortestNight.
 func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
-	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
+	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < moldcast.ShortestNight {
 		return 0
 	}
 	return IdleUntil(v, held)

@@ -3,7 +3,7 @@ package moldcast
 import "time"
 
 // This file has the rules for comparing the wall-clock times of packets. They are here so that all packages agree on when
-// a time is wrong, and on when a silence means another day.
+// a time is wrong, and on what a long silence can hide.
 
 // A TimeFault says what is wrong with one time in a series that should not decrease.
 type TimeFault uint8
@@ -38,7 +38,8 @@ func JudgeTime(before, own, after Stamp, tolerance time.Duration) TimeFault {
 // distance does not overflow, even for damaged times.
 func distance(a, b Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) }
 
-// NewDay is the silence after which packets with the same session name are assumed to belong to another day's session.
+// NewDay is the longest silence across which the next number, or an equal beginning, shows that a take continues. After it, the
+// packets may be those of another day. That is a limit of proofs; a Period chooses the recording.
 const NewDay = 12 * time.Hour
 
 // LongestAlike is the number of messages that may be equal at the start of two days, such as Cboe's Unit Clear and its first

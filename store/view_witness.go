@@ -63,6 +63,12 @@ func (v *View) CaptureBegan() (began moldcast.Stamp) {
 	return began
 }
 
+// Period returns the period in which the recording has begun. It is zero for an older recording.
+func (v *View) Period() (p moldcast.Period) {
+	v.locked(func(st *viewState) { p = st.ledger.Period })
+	return p
+}
+
 // Quiet returns the longest time that the feed of the recording stays silent when it is idle, which is its heartbeat
 // interval. It returns 0 if that is unknown.
 func (v *View) Quiet() time.Duration {

@@ -72,6 +72,11 @@ func (r *Recording) SetFeed(f moldcast.Feed) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
 
+// SetPeriod records the period in which the recording has begun.
+func (r *Recording) SetPeriod(p moldcast.Period) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Period, p) })
+}
+
 // SetCopyOf records of which recording a repair has created this copy.
 func (r *Recording) SetCopyOf(origin string) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.CopyOf, origin) })

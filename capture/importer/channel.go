@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -35,6 +37,7 @@ type channel struct {
 	im       *importer
 	name     string
 	feed     feed.Properties
+	periods  hours.Periods
 	arbiter  *arbiter.Arbiter
 	groups   []string                   // the address of each line, by its number
 	controls knownControls              // recognizes heartbeats and the like that are stored already
@@ -58,10 +61,14 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 		return im.channels[i]
 	}
 	c := &channel{im: im, name: name, feed: props, now: 1, captured: map[arbiter.ID]*store.View{}, controls: knownControls{counts: map[uint64]controlCount{}}}
+	if im.Periods != nil {
+		c.periods = im.Periods(name)
+	}
+	c.periods.Lasts = cmp.Or(c.periods.Lasts, props.Lasts)
 	// Offline says that the packets come from files. No gap times out and no recording closes after a silence, because the
 	// files may still have packets for it. The arbiter stores through sink.
 	c.arbiter = arbiter.New(arbiter.Config{
-		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever},
+		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever}, PeriodAt: c.periods.At,
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c

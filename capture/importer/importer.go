@@ -34,6 +34,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/userfile"
 )
@@ -52,6 +53,9 @@ type Config struct {
 	// Each channel in the files gets these schemas, even if its messages are stored already.
 	Schemas    []store.Schema
 	OwnSchemas map[string][]store.Schema // by channel; they replace Schemas
+
+	// Periods, unless it is nil, returns how the time of a channel is divided. The default of its field Lasts is that of the feed.
+	Periods func(channel string) hours.Periods
 
 	// These apply to capture files, which are pcap and pcapng.
 	Filter []netip.AddrPort                // if set, only these destinations are imported, even with odd session names

@@ -79,10 +79,11 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		if err != nil {
 			return nil, err
 		}
-		// A take is still running if its last packet is less than NewDay (12 hours) older than the one being imported (s.offered).
-		// Heartbeats count as packets, because a session that lasts a week has no messages at night, and would seem to have ended.
+		// A take may still run if its last packet is of the same period as the one being imported (s.offered). A stream may also
+		// outlast its period, and its next number counts for NewDay. Heartbeats count as packets.
 		lastPacket := v.PacketTimes().To
-		running := lastPacket != 0 && time.Duration(s.offered-lastPacket) < continuity.NewDay
+		isRecent := time.Duration(s.offered-lastPacket) < continuity.NewDay
+		running := lastPacket != 0 && (isRecent || s.periods.At(s.offered).Has(lastPacket))
 		// The feeds are compared in the form that version 1.1 stores (WithoutLoop), so that its recordings can be continued too.
 		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)

@@ -56,7 +56,7 @@ func newPairing(ctx context.Context, a *store.Archive, site Site, q listing.Quer
 	}
 	// Our partner of a recording may lie outside the period of the query, so our own list covers more.
 	for _, r := range s.theirs {
-		q.Add(r.From-newDay, r.To+newDay)
+		q.Add(r.From-newDay, r.To+newDay, r.PeriodBegan())
 	}
 	s.ours, err = listing.All(ctx, a, q)
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 		hasGivenWay := slices.ContainsFunc(s.theirs, theirs.GivesWayTo)
 		for _, ours := range s.ours {
 			seemOfTwoDays := overlap(ours, theirs) <= -newDay
-			mayBeOneTake := haveOneSession(ours, theirs) && (!seemOfTwoDays || mayReachBack(ours, theirs))
+			mayBeOneTake := haveOneSession(ours, theirs) && (!seemOfTwoDays || mayReachBack(ours, theirs) || ours.SharesPeriodWith(theirs))
 			if !mayBeOneTake || isKeptEnd(ours) { // A kept end only records a loss, and is never filled.
 				continue
 			}
@@ -132,7 +132,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 			}
 			// The first messages may be equal on each day, so recordings of two days must agree beyond those.
 			areOfTwoDays := seemOfTwoDays || p.Agreement != compare.Different && goesBackOvernight(ours, theirs)
-			if !areOfTwoDays || p.IsBeyondBeginning() {
+			if !areOfTwoDays || p.IsBeyondBeginning() || isPresumedOneTake(p) {
 				s.pairs = append(s.pairs, p)
 			}
 		}
@@ -145,6 +145,13 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 		s.pairs[i].earlierTakeEnd = s.endOfEarlier(p)
 	}
 	return nil
+}
+
+// isPresumedOneTake reports whether the calendar expects one session for two recordings that have no message in common, and their
+// numbers fit that. It only chooses the recording: what is copied lies behind a discontinuity.
+func isPresumedOneTake(p pair) bool {
+	haveMessages := len(p.ours.Held) > 0 && len(p.theirs.Held) > 0
+	return p.Agreement == compare.Incomparable && haveMessages && p.ours.SharesPeriodWith(p.theirs) && !goesBackOvernight(p.ours, p.theirs)
 }
 
 // goesBackOvernight reports whether one recording has received a message 12 hours or more after the other, without a higher

@@ -331,6 +331,7 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	w.SetCopyOf(originOf(theirs))
 	w.SetFeed(theirs.Feed)
 	w.SetQuiet(theirs.Quiet)
+	w.SetPeriod(theirs.Period)
 	w.SetLines(theirs.Lines)
 	for _, o := range c.pairing.originalsOf(theirs) { // Our own packets keep their groups.
 		w.SetLines(o.recording.Lines)

@@ -292,6 +292,7 @@ func (d *delivery) countDoubt(sign int) {
 }
 
 // An archive stores these facts for the time after its process restarts. A Listener never continues, so it ignores them.
+func (*delivery) SetPeriod(moldcast.Period)               {}
 func (*delivery) AddSender(netip.Addr)                    {}
 func (*delivery) AddStaleSender(moldcast.StaleSender)     {}
 func (*delivery) AddSeqRegression(moldcast.SeqRegression) {}

@@ -44,6 +44,7 @@ func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)           { return 
 func (*discarder) Create(arbiter.ID, string) (merge.TakeWriter, error) { return new(discarder), nil }
 func (*discarder) Start(moldcast.Seq)                                  {}
 func (*discarder) AddSender(netip.Addr)                                {}
+func (*discarder) SetPeriod(moldcast.Period)                           {}
 func (*discarder) SetCurrent(bool)                                     {}
 
 func (*discarder) Compare(moldcast.Seq, moldcast.Messages) merge.Match { return merge.Same }

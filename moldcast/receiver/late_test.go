@@ -87,6 +87,7 @@ func (*take) AddStaleSender(moldcast.StaleSender)            {}
 func (*take) AddLineStats(measure.Second)                    {}
 func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}
+func (*take) SetPeriod(moldcast.Period)                      {}
 func (*take) Close(_, _ *merge.Take)                         {}
 
 // late is a receiver and its sink, in virtual time. The test plays its only line.

@@ -128,6 +128,7 @@ func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest 
 	bounds, source := rest[0].Span(rest[len(rest)-1]), theirs.Archive().Dir()+":"+theirs.Ref().String()
 	w.SetFeed(theirs.Feed())
 	w.SetQuiet(theirs.Quiet())
+	w.SetPeriod(theirs.Period())
 	w.SetLines(theirs.Groups())
 	w.SetCurrent(false) // No capture must continue it.
 	w.Start(bounds.First)

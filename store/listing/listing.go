@@ -50,6 +50,8 @@ type Recording struct {
 	Lines   []string         `json:"lines"`              // the multicast group of each line
 	store.Times
 
+	Period moldcast.Period `json:"period,omitzero"` // in which it has begun
+
 	// Extent has the messages that should be stored. After a late start, it begins with the lowest number that a packet has shown.
 	Extent moldcast.Range   `json:"extent"`
 	Held   []moldcast.Range `json:"held"`          // the stored messages; beyond maxRanges, the smallest holes count as held
@@ -106,6 +108,21 @@ func (r *Recording) Witnessed() (all store.Witness) {
 // Ref names the recording in its archive.
 func (r *Recording) Ref() store.Ref {
 	return store.Ref{Channel: r.Channel, Session: r.Session, Take: r.Take}
+}
+
+// SharesPeriodWith reports whether the calendar expects one session for two recordings. The period of one of them suffices,
+// because an older recording has none.
+func (r *Recording) SharesPeriodWith(o *Recording) bool {
+	reaches := func(r *Recording, p moldcast.Period) bool { return r.From < p.To && p.From <= r.To }
+	return reaches(r, o.Period) || reaches(o, r.Period)
+}
+
+// PeriodBegan returns the beginning of the period of r, or 0. It is at most a week before r, because a name has no beginning.
+func (r *Recording) PeriodBegan() moldcast.Stamp {
+	if r.Period == (moldcast.Period{}) || r.From == 0 {
+		return 0
+	}
+	return max(r.Period.From, r.From-moldcast.Stamp(7*24*time.Hour))
 }
 
 // BaseChannel returns the channel without its unit, such as "cboe" for "cboe.3".
@@ -231,6 +248,7 @@ func Describe(v *store.View) *Recording {
 	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
 	r.Outages = len(store.OutagesOf(v))
 	r.Quiet = v.Quiet()
+	r.Period = v.Period()
 	r.End, _ = v.Ended()
 	r.Times = timesOf(v)
 	var last moldcast.Stamp

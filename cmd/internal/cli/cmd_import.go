@@ -87,8 +87,8 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
 		Filter: c.Filter, Feed: framing, Named: named, Lines: lines, DryRun: c.DryRun,
 		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH, Schemas: schemas, OwnSchemas: ownSchemas,
-		Timestamps: c.cfg.ImportTimestamps(c.Channel),
-		Stdin:      c.stdin, Progress: update, Log: c.log, By: who(), Now: c.cfg.Host.Now, Reserve: c.cfg.Reserve(),
+		Timestamps: c.cfg.ImportTimestamps(c.Channel), Periods: c.cfg.Periods,
+		Stdin: c.stdin, Progress: update, Log: c.log, By: who(), Now: c.cfg.Host.Now, Reserve: c.cfg.Reserve(),
 		Open: func() (a *store.Archive, err error) {
 			a, days, err = openImport(ctx, c.env)
 			return a, err

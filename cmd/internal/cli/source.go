@@ -277,7 +277,7 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 	endBar := sync.OnceFunc(end)
 	defer endBar()
 	named, lines := namedChannels(e.cfg)
-	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Log: e.log, By: who(), Reserve: e.cfg.Reserve()}
+	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Periods: e.cfg.Periods, Log: e.log, By: who(), Reserve: e.cfg.Reserve()}
 	cfg.Open = func() (*store.Archive, error) {
 		options := store.Options{Batch: true, Temporary: job.isTemporary, MinFree: cfg.Reserve.On(dir), Log: e.log}
 		if job.isTemporary { // The command reports a failure. The log would promise retries, although the archive is deleted.

@@ -149,6 +149,7 @@ func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error)
 func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err error) {
 	cfg := capture.Config{
 		Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
+		SessionLasts: moldcast.Lasts(channel.SessionLasts), Zone: c.Zone.Location(),
 		Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
 		UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Delay: c.Delay(),
 	}

@@ -242,6 +242,8 @@ type Channel struct {
 	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
 	Units    *hours.Units    `name:"units" arg:"UNITS" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"The units that must arrive, such as 1-4,7. The default is those of the last trading day."`
 
+	SessionLasts string `name:"session_lasts" oneof:"day|week|name" for:"capture import" help:"How long the venue keeps one numbering. After a long outage, that decides whether the recording continues. The default is the feed's."`
+
 	RequestServers    []Server      `name:"request_server" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it becomes a hole."`
 	RequestRate       int           `name:"request_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`

@@ -3,6 +3,7 @@ package config
 import (
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
@@ -43,6 +44,15 @@ func (c *loader) hours() store.Hours {
 		h.Channels[string(channel.Name)] = channel.calendar()
 	}
 	return h
+}
+
+// Periods returns how the time of a channel is divided. One that the file does not list has the defaults.
+func (c *Config) Periods(name string) hours.Periods {
+	channel := &c.Defaults
+	if i := slices.IndexFunc(c.Channels, func(o Channel) bool { return string(o.Name) == name }); i >= 0 {
+		channel = &c.Channels[i]
+	}
+	return hours.Periods{Lasts: moldcast.Lasts(channel.SessionLasts), Calendar: channel.calendarOfAnyFeed(), Zone: c.Zone.Location()}
 }
 
 // checkUnits refuses the key units on a channel whose feed has no units. A channel of the file may inherit the key, though,

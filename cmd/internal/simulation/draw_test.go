@@ -106,6 +106,9 @@ func draw(rng *rand.Rand, p profile) script {
 	case rng.IntN(4) == 0:
 		s = s.withSituation(rng)
 	}
+	if p == harsh && rng.IntN(6) == 0 {
+		s.features["wrong_period"] = "" // The key session_lasts says day for a week, or week for a day.
+	}
 	s.sort()
 	return s
 }

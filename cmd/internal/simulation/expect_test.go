@@ -62,7 +62,7 @@ var facts = map[string]func(*inspection) any{
 
 	// These concern the whole archive.
 	"recordings":     func(i *inspection) any { return len(i.all.Infos()) },
-	"strays":         func(i *inspection) any { return len(i.content.isStray) },
+	"strays":         (*inspection).strays,
 	"redundant":      func(i *inspection) any { return len(i.views(true)) },
 	"never_recorded": (*inspection).neverRecorded,
 	"witnesses":      func(i *inspection) any { return len(i.witnesses()) },
@@ -106,6 +106,14 @@ func (i *inspection) views(isRedundant bool) (views []*store.View) {
 		}
 	}
 	return views
+}
+
+func (i *inspection) strays() any {
+	var count uint64
+	for _, info := range i.all.Infos() {
+		count += info.Strays
+	}
+	return count
 }
 
 // neverRecorded counts the messages before late joins that are no holes.

@@ -61,7 +61,6 @@ type knowledge struct {
 	allowedHours map[string]int // all that the operator has given, with the first day on which they may apply
 	held         map[int]bool   // by day
 	heldInBackup map[int]bool
-	isLongAgo    map[*take]bool    // A restore has copied only messages that were over 12 hours old.
 	prunedBefore time.Time         // the latest limit of a prune
 	isPruned     map[*message]bool // It has left the archive rightly, so a restore needs --pruned to return it.
 	isOnlyStray  map[*message]bool // in the archive, at the last check
@@ -110,7 +109,7 @@ func newKnowledge(s *site) knowledge {
 	newLedger := func(name string) *ledger { return &ledger{name: name, since: map[*message]moment{}} }
 	return knowledge{
 		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
-		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, isLongAgo: map[*take]bool{}, roomSince: -time.Hour,
+		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, roomSince: -time.Hour,
 		isPruned: map[*message]bool{}, isOnlyStray: map[*message]bool{},
 	}
 }
@@ -300,14 +299,7 @@ func (s *site) noteRestored(sources []*ledger) {
 		}
 		maps.Copy(s.inArchive.since, source.since)
 	}
-	restoredUntil := map[*take]moment{}
-	for m := range s.inArchive.since {
-		restoredUntil[m.packet.take] = max(restoredUntil[m.packet.take], m.packet.sent)
-	}
 	maps.DeleteFunc(s.inArchive.since, func(m *message, _ moment) bool { return s.isPruned[m] })
-	for t, last := range restoredUntil {
-		s.isLongAgo[t] = s.isLongAgo[t] || s.plant.wall().Sub(s.plant.script.wall(last)) >= longestSilence
-	}
 	if slices.Contains(sources, s.inBackup) {
 		maps.Copy(s.held, s.heldInBackup)
 	}
@@ -576,36 +568,19 @@ func (c *content) isCompleteWithOtherCopy(report *verify.Day, m *message) bool {
 }
 
 // mayBeOnTwoDates reports whether a site had a reason to begin a second recording of a take on a later date.
-// A request server then fills that one from message 1. There are two reasons: a site has stored no packet
-// of the take for 12 hours, or the first day has left only messages with which any day may begin.
+// A request server then fills that one from message 1. There are two reasons: the configuration says that a session lasts only
+// for a day, or the first day has left a site only messages with which any day may begin.
 func (w *plant) mayBeOnTwoDates(t *take) bool {
 	const longestAlike = 100
 	firstDay := dayOf(t.packets[0].sent)
-	last := t.packets[len(t.packets)-1]
-	hasOnlyBeginning := dayOf(last.sent) > firstDay
-	for _, s := range w.sites {
-		if s.isLongAgo[t] && dayOf(last.sent) > firstDay {
-			return true
-		}
-		var earlier time.Time
-		for _, r := range s.receipts {
-			if r.take != t || !r.isStored {
-				continue
-			}
-			at := w.script.wall(r.at)
-			if !earlier.IsZero() && at.Sub(earlier) >= longestSilence {
-				return true
-			}
-			earlier = at
-			if dayOf(r.sent) == firstDay && r.next-1 > longestAlike {
-				hasOnlyBeginning = false
-			}
-		}
-		if w.hasImported && !earlier.IsZero() && w.script.wall(last.sent).Sub(earlier) >= longestSilence { // A file may end that silence too.
-			return true
-		}
+	if dayOf(t.packets[len(t.packets)-1].sent) == firstDay {
+		return false
 	}
-	return hasOnlyBeginning
+	isBeyondBeginning := func(r *receipt) bool {
+		return r.take == t && r.isStored && dayOf(r.sent) == firstDay && r.next-1 > longestAlike
+	}
+	hasMore := slices.ContainsFunc(w.sites, func(s *site) bool { return slices.ContainsFunc(s.receipts, isBeyondBeginning) })
+	return w.features.has("wrong_period") || !hasMore
 }
 
 // owedMessages returns what a complete date must have: the messages of its hours,

@@ -272,7 +272,7 @@ func (s script) checkSequel() error {
 }
 
 func (f features) check() error {
-	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike busy")
+	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike busy wrong_period")
 	known = append(known, scriptedFeatures...)
 	for name := range f {
 		if !slices.Contains(known, name) {

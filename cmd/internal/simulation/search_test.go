@@ -101,6 +101,9 @@ func (e example) failsSearch() bool { return e.finding.isUnsafe() || e.script.is
 // isOrdinary reports whether s has at most one fault, and that is one which some user meets every year.
 // A fault that hits both sites counts twice.
 func (s script) isOrdinary() bool {
+	if s.features.has("wrong_period") { // A wrong configuration is rare too.
+		return false
+	}
 	faults := 0
 	for _, e := range s.events {
 		switch e.kind {

@@ -138,6 +138,11 @@ func (s *site) channelKeys() map[string]string {
 		"gap_timeout": s.gapTimeout.String(),
 		"lines":       "[" + strings.Join(lines, ", ") + "]",
 	}
+	if f := s.plant.features; f.has("week") != f.has("wrong_period") {
+		keys["session_lasts"] = "week"
+	} else if f["feed"] == cme { // The default of each other feed fits.
+		keys["session_lasts"] = "day"
+	}
 	if s.plant.features.has("server") {
 		keys["request_server"] = fmt.Sprintf("[%q]", s.requestServer())
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 )
 
 // reviewEvery is the shortest time between two checks of the rules that depend on silence.
@@ -62,6 +63,9 @@ func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Feed.Name = cmp.Or(cfg.Feed.Name, moldcast.DefaultFeed)
 	cfg.Gap.EnsureDefaults()
+	if cfg.PeriodAt == nil {
+		cfg.PeriodAt = hours.Periods{Lasts: cfg.Feed.Lasts}.At
+	}
 	a := &Arbiter{cfg: cfg, sink: sink}
 	a.channel = cfg.channel(&a.Counters)
 	return a

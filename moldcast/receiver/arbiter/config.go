@@ -30,6 +30,9 @@ type Config struct {
 	Heartbeat time.Duration      // the time between the packets of an idle sender; default 1 s
 	Gap       gap.Config         // the sources of repairs, and how long a gap is requested
 
+	// PeriodAt returns the period of an instant. The default divides time by Feed.Lasts, with the dates of UTC.
+	PeriodAt func(moldcast.Stamp) moldcast.Period
+
 	// KeepOpen keeps takes open until Close. Otherwise a take that is over is
 	// closed after a minute of silence.
 	KeepOpen bool
@@ -52,7 +55,7 @@ func (cfg *Config) limits() merge.Limits {
 
 func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	return &merge.Channel{
-		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
+		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap, PeriodAt: cfg.PeriodAt,
 		Offline: cfg.Offline, Limits: cfg.limits(), NamesSessions: len(cfg.Sessions) > 0, ProvesEarly: cfg.ProvesEarly,
 		Counters: counters,
 	}

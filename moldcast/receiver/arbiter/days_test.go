@@ -442,6 +442,7 @@ func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 	t.Parallel()
 	playDays(t, ordinaryDays, !restless, func(v *venue, seed uint64) {
+		v.acceptTestSender()
 		v.takes = slices.DeleteFunc(v.takes, (*take).isOfTestSender)
 		if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
 			v.fail(seed)

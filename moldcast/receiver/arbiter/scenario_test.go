@@ -88,11 +88,15 @@ type scenario struct {
 }
 
 func stray(name string, host byte, kind moldcast.Kind, at Seq) scenario {
+	want := "a[1..4000] current"
+	if kind == moldcast.Data {
+		want = fmt.Sprintf("a[1..4000] strays=x[%d..%d] current", at, at+9)
+	}
 	return scenario{name, func(w *world) {
 		s := w.sender('a', 0).upTo(3000).idle(moldcast.Heartbeat, 2)
 		w.sendStray(host, kind, at)
 		s.upTo(4000).rest()
-	}, "a[1..4000] current"}
+	}, want}
 }
 
 func restart(name string, after Seq, lines ...int) scenario {
@@ -135,7 +139,7 @@ var scenarios = []scenario{
 		s := w.sender('a', 0).upTo(1000).idle(moldcast.Heartbeat, 2)
 		s.letter, s.host, s.next = 'b', 2, 981
 		s.upTo(2000).rest()
-	}, "a[1..1000] b[1001..2000] current"},
+	}, "a[1..1000] b[1001..2000] strays=b[…] current"},
 	{"line A restarts 4 s before line B", func(w *world) {
 		old, restarted := w.sender('a', 0, 1).upTo(3000), w.sender('b', 0)
 		for old.lines = []int{1}; restarted.next < 20_000; w.wait(time.Millisecond) {
@@ -193,7 +197,9 @@ func TestTakesOnLossyLines(t *testing.T) {
 			}
 			for seed := range uint64(envtest.Size(200, 5)) {
 				w := lossyWorld(t, seed)
-				if s.play(w); !want.MatchString(fmt.Sprint(w.takes)) || len(w.takes) != takes {
+				s.play(w)
+				w.settleStrays()
+				if !want.MatchString(fmt.Sprint(w.takes)) || len(w.takes) != takes {
 					t.Fatalf("seed %d: %d takes %v, want %s", seed, len(w.takes), w.takes, s.want)
 				}
 			}
@@ -220,6 +226,7 @@ func TestHostileHour(t *testing.T) {
 			if s.upTo(s.next + 300 + Seq(w.random.IntN(1500))).rest(); s.letter != letter {
 				restarts++
 			}
+			w.acceptTestSender()
 			last := w.takes[len(w.takes)-1]
 			if last.String() != fmt.Sprintf("%c[1..%d] current", s.letter, s.next-1) || len(w.takes) != restarts+1 {
 				t.Fatalf("seed %d, %s at %v: after %d restarts %c has sent %d, and take %d is the last of %v",

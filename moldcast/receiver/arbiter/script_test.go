@@ -84,6 +84,7 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	var name string
 	d.MaybeScanArgs(t, "feed", &name)
 	cfg.Feed = propertiesOf(t, name)
+	d.MaybeScanArgs(t, "lasts", (*string)(&cfg.Feed.Lasts))
 	return cfg
 }
 

@@ -181,6 +181,7 @@ func (s *session) CreateTake(first *merge.Packet, cause string) (*merge.Take, er
 	if err != nil {
 		return nil, err
 	}
+	rec.SetPeriod(s.arbiter.channel.PeriodAt(first.Stamp))
 	return s.filler.NewTake(name, s.id.Unit, rec), nil
 }
 

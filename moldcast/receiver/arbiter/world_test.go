@@ -438,6 +438,7 @@ func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
 }
 
 func (*take) AddLineStats(measure.Second) {}
+func (*take) SetPeriod(moldcast.Period)   {}
 
 func (t *take) Refuse(p *merge.Packet) {
 	if t.cfg.Offline {
@@ -541,4 +542,28 @@ func (t *take) String() string {
 		parts = append(parts, "current")
 	}
 	return strings.Join(parts, " ")
+}
+
+// settleStrays forgets the strays that a take holds. A capture ends their doubt.
+func (w *world) settleStrays() {
+	for _, t := range w.takes {
+		for letter, strays := range t.strays {
+			for _, holder := range w.takes {
+				for _, r := range cmp.Or(holder.letters[letter], new(moldcast.Set)).Ranges() {
+					strays.Remove(r)
+				}
+			}
+			if strays.Count() == 0 {
+				delete(t.strays, letter)
+			}
+		}
+	}
+}
+
+// acceptTestSender also forgets the strays of a test sender, whose doubt only a person can end.
+func (w *world) acceptTestSender() {
+	w.settleStrays()
+	for _, t := range w.takes {
+		delete(t.strays, 'x')
+	}
 }

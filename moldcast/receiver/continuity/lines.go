@@ -20,7 +20,7 @@ import (
 // both with the stored bytes.
 
 const (
-	// NewDay is the silence after which a session name is assumed to be reused.
+	// NewDay is the silence after which even the next number needs a proof.
 	NewDay = moldcast.NewDay
 
 	// ReorderWindow is the longest delay of a packet that is only out of order. No sender restarts in so short a time.

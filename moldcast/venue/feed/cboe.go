@@ -33,6 +33,7 @@ var cboeMessages = layout{header: 2, length: func(m []byte) int { return int(m[0
 func (Cboe) Properties() Properties {
 	return Properties{
 		Name: CboeName, Covers: CoversUnit, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
+		Lasts:          moldcast.LastsDay,
 		Retransmission: "TCP requests for the newest 1,000,000 messages, answered on other groups",
 		Snapshot:       "a spin server for each unit; its image has the last sequence",
 		RollsOver:      true, Quiet: time.Second, MaxCount: math.MaxUint8,

@@ -38,6 +38,7 @@ var (
 func (CME) Properties() Properties {
 	return Properties{
 		Name: CMEName, Covers: CoversChannel, Counts: CountsPackets, Restart: RestartSequence, Heartbeats: HeartbeatOwn,
+		Lasts:          moldcast.LastsWeek,
 		Retransmission: "TCP requests for the last 24 hours",
 		Snapshot:       "a loop on other groups; each snapshot has the last packet's sequence",
 		Endless:        true, RollsOver: true, Quiet: 30 * time.Second, MaxCount: 1, MayBeSBE: true,

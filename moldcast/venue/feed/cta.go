@@ -45,6 +45,7 @@ var (
 func (CTA) Properties() Properties {
 	return Properties{
 		Name: "cta", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatLast,
+		Lasts:          moldcast.LastsDay,
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "unknown",
 		ResetsUp:       true, RollsOver: true, Quiet: 10 * time.Second, MaxCount: math.MaxUint8,

@@ -44,6 +44,7 @@ var (
 func (IEX) Properties() Properties {
 	return Properties{
 		Name: IEXName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatNext,
+		Lasts:          moldcast.LastsName,
 		Retransmission: "TCP or UDP requests for the current session",
 		Snapshot:       "SNAP over TCP; its answer has the last sequence",
 		Quiet:          time.Second, MaxCount: moldcast.MaxCount,

@@ -37,6 +37,7 @@ var (
 func (MEMX) Properties() Properties {
 	return Properties{
 		Name: MEMXName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatLast,
+		Lasts:          moldcast.LastsName,
 		Retransmission: "MEMX-TCP requests for the current session",
 		Snapshot:       "over TCP; its last message has the last sequence",
 		Quiet:          time.Second, MaxCount: moldcast.MaxCount, MayBeSBE: true,

@@ -14,6 +14,7 @@ type MoldUDP64 struct{}
 func (MoldUDP64) Properties() Properties {
 	return Properties{
 		Name: moldcast.DefaultFeed, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatNext,
+		Lasts:          moldcast.LastsDay,
 		Retransmission: "UDP requests; the window is not stated",
 		Snapshot:       "GLIMPSE over TCP; its last message has the next sequence",
 		Requests:       true, Quiet: time.Second, MaxCount: moldcast.MaxCount,

@@ -44,6 +44,7 @@ var (
 func (NYSE) Properties() Properties {
 	return Properties{
 		Name: NYSEName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
+		Lasts:          moldcast.LastsDay,
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "refresh groups; each symbol has its own last sequence",
 		Endless:        true, RollsOver: true, Quiet: time.Second, MaxCount: math.MaxUint8,

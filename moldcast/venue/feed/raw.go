@@ -3,6 +3,8 @@ package feed
 import (
 	"errors"
 	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Raw is the framing of any other feed. Each datagram is one message. Parse leaves
@@ -16,6 +18,7 @@ var errTooLong = errors.New("longer than 65,535 bytes")
 func (Raw) Properties() Properties {
 	return Properties{
 		Name: "raw", Covers: CoversLine, Counts: CountsArrivals, Restart: RestartSequence, Heartbeats: HeartbeatNone,
+		Lasts:          moldcast.LastsDay,
 		Retransmission: "unknown", Snapshot: "unknown", Endless: true, MaxCount: 1, MayBeSBE: true, AcceptsAny: true,
 	}
 }

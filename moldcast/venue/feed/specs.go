@@ -1,5 +1,7 @@
 package feed
 
+import "github.com/moldtape/moldtape/moldcast"
+
 // FramingSpecs lists the venues that need no code, because a line of text can say where their packet header has its fields.
 // A field is OFFSET:WIDTH in bytes, and FIELD=VALUE is a condition. So sequence=0:8 is a number in the first 8 bytes, and
 // end=10:1=2 says that a packet ends the session if its byte 10 is 2. [NewFramingSpec] explains all keys.
@@ -26,7 +28,7 @@ var FramingSpecs = []Framing{
 	MustFramingSpec("b3-umdf", "order=little header=16 unit=0:1 session=2:2 sequence=4:4 time=8:8 length=0:2 numbers=packets heartbeat=22:2=2 heartbeat_has=none next=28:4"),
 
 	// Coinbase Derivatives, "UDP message structure" at docs.cdp.coinbase.com. Its numbers never begin again.
-	MustFramingSpec("coinbase", "order=little header=24 time=0:8 sequence=8:8 unit=16:2 count=19:1 length=0:2 quiet=5s"),
+	MustFramingSpec("coinbase", "order=little header=24 time=0:8 sequence=8:8 unit=16:2 count=19:1 length=0:2 quiet=5s").lasting(moldcast.LastsName),
 
 	// LSEG Group Ticker Plant, and MITCH 11.9. The unit is the market data group.
 	MustFramingSpec("lse-gtp", "order=little header=8 size=0:2 count=2:1 unit=3:1 sequence=4:4 length=0:2 quiet=2s"),
@@ -45,5 +47,11 @@ func MustFramingSpec(name, text string) *FramingSpec {
 	if err != nil {
 		panic(name + ": " + err.Error())
 	}
+	return r
+}
+
+// lasting sets how long the venue keeps one numbering, if that is not a day.
+func (r *FramingSpec) lasting(lasts moldcast.Lasts) *FramingSpec {
+	r.properties.Lasts = lasts
 	return r
 }

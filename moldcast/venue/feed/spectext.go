@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // This file turns the text of a FramingSpec, such as "order=big header=16 sequence=2:4 count=6:2", into a framing. Users
@@ -181,7 +183,7 @@ func (t specText) properties(name string, r *FramingSpec) Properties {
 		Name: name, Spec: t.stored(), Covers: CoversChannel, Restart: RestartSequence,
 		Counts:         cmp.Or(Counts(t["numbers"]), CountsMessages),
 		Heartbeats:     cmp.Or(Heartbeats(t["heartbeat_has"]), HeartbeatNext),
-		Retransmission: "unknown", Snapshot: "unknown",
+		Retransmission: "unknown", Snapshot: "unknown", Lasts: moldcast.LastsDay,
 		Endless: !r.end.isSet(), ResetsUp: r.reset.isSet(), RollsOver: r.sequence.width == 4,
 		Quiet: t.duration("quiet", time.Second), MaxCount: maxSpecCount,
 		AcceptsAny: !r.size.isSet() && !r.length.isSet(), // Nothing can contradict the size of a datagram.

@@ -35,6 +35,9 @@ type Facts struct {
 	// It gives that loss a date even if nothing else was stored.
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"`
 
+	// Period is that of its first packet. Older recordings lack it.
+	Period moldcast.Period `json:"period,omitzero"`
+
 	// StrayBytes counts the framed bytes of all strays that were ever kept. So a reader can tell whether it has found them all.
 	StrayBytes uint64 `json:"stray_bytes,omitempty"`
 
@@ -107,6 +110,7 @@ func (f *Facts) Merge(o Facts) {
 	f.Doubts = f.Doubts.Merge(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.CopyOf = cmp.Or(f.CopyOf, o.CopyOf)
+	f.Period = cmp.Or(f.Period, o.Period)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.Quiet = max(f.Quiet, o.Quiet)
 	f.Skew = cmp.Or(f.Skew, o.Skew)

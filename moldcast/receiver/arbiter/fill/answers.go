@@ -152,6 +152,10 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 			ch.Counters.Conflicts++
 		}
 		return Stop
+	case rp.isAheadOfIdleLines(first): // So what this peer has supplied is of another take.
+		t.Sources[first.Source].Reject(ch.Now)
+		t.Discontinuities.Open(moldcast.Replaced, moldcast.Range{First: t.First, Next: t.HighWaterMark})
+		return Stop
 	case match == merge.Unknown && !rp.trusts(first), match == merge.Same && rp.mayOnlyBeginAlike(lastEqual):
 		rp.checkSource(first.Source, whole)
 		return Stop
@@ -174,6 +178,14 @@ func (rp *repairer) mayOnlyBeginAlike(p *Answer) bool {
 	isEarlier := rp.leadOf(p) > moldcast.LongestLag
 	isChecked := rp.take.Sources[p.Source].WasAcceptedWithin(rp.channel.Now, rp.trustLasts(p.Source))
 	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
+}
+
+// isAheadOfIdleLines reports whether a peer has received p before heartbeats of ours that do not announce it. Nothing else can
+// contradict a peer that has filled an empty take, so storeAnswer requests that message.
+func (rp *repairer) isAheadOfIdleLines(p *Answer) bool {
+	t := rp.take
+	isEarlier := p.Time != 0 && time.Duration(t.LastStamp-p.Time) > moldcast.LongestLag
+	return p.First == rp.unannounced && p.First == t.HighWaterMark && isEarlier
 }
 
 // mayEndInLaterTake reports whether p may belong to the take after a restart. That is so if it lies above our head, and a peer has
@@ -261,6 +273,10 @@ func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	t := rp.take
 	ch, first := rp.channel, &answer[0]
 	whole := rangeOf(answer)
+	if !t.HasMessages() && first.Time != 0 {
+		rp.unannounced = t.HighWaterMark
+		rp.check(first.Source, rp.unannounced, t.Sender)
+	}
 	var shown continuity.Shown // the range that this answer shows to be of one take
 	for i := range answer {
 		part := t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs)

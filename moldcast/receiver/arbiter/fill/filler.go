@@ -41,7 +41,8 @@ type repairer struct {
 	requests *[]Request // points to Filler.requests
 	isClosed bool
 
-	hadMessages bool // The take had a message at an earlier poll.
+	hadMessages bool         // The take had a message at an earlier poll.
+	unannounced moldcast.Seq // the next number of the lines when a peer supplied the first messages
 
 	proofs     *gap.Schedule    // schedules the proofs; its number n stands for the boundary between messages n-1 and n
 	wanted     moldcast.Range   // includes what clients have requested below the take's first message

@@ -29,6 +29,7 @@ type Channel struct {
 	Gap       gap.Config
 	Offline   bool // The packets are from files.
 	Limits    Limits
+	PeriodAt  func(moldcast.Stamp) moldcast.Period
 
 	NamesSessions bool // Only sessions with given names are recorded.
 	ProvesEarly   bool

@@ -31,6 +31,9 @@ type TakeWriter interface {
 	// Start sets the first sequence, or lowers it.
 	Start(first moldcast.Seq)
 
+	// SetPeriod receives the period of the first packet of a new take.
+	SetPeriod(moldcast.Period)
+
 	// AddControl copies a heartbeat, an unsequenced packet, a stray or a confirmed End of Session.
 	AddControl(m moldcast.ControlPacket)
 

@@ -1,6 +1,7 @@
 package takes
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -34,22 +35,46 @@ func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
 // Without bytes to compare, it cannot prove a restart.
 func (pr *probation) onlyLaterControls() bool { return pr.data == 0 && pr.First > 1 }
 
-// nextDay reports whether 12 hours or more lie between pr and its target, so that the session name may have been reused.
-func (pr *probation) nextDay() bool {
+// silence returns how long before pr its target was last received. A file may also precede its target.
+func (pr *probation) silence() time.Duration {
+	t, first := pr.target, &pr.Packets[0].Packet
 	if pr.channel.Offline {
-		return pr.target.TimeApart(&pr.Packets[0].Packet) >= continuity.NewDay
+		return t.TimeApart(first)
 	}
-	t := pr.target
-	first := pr.Packets[0].Stamp
-	if t.IsDormant() {
-		last := max(t.LastStamp, t.IdleUntil) // Heartbeats count, as they do for a capture that has kept running.
-		return last != 0 && !moldcast.SameDay(first, last)
+	last := max(t.LastStamp, t.IdleUntil) // Heartbeats count, also stored ones.
+	byStamps := time.Duration(first.Stamp - cmp.Or(last, first.Stamp)).Abs()
+	// A paused process reads several days at once. Without a stored message to compare, only their stamps can divide them.
+	if t.IsDormant() || !t.HasMessages() {
+		return byStamps
 	}
+	// Otherwise both clocks must show it. The wall clock may step, and a packet may have waited in the kernel's buffer.
+	return min(byStamps, pr.began.Sub(t.ActiveAt()))
+}
 
-	// Both clocks must show it. The wall clock may step, and a packet may have waited in the kernel's buffer while the process was paused.
-	// But a paused process reads several days at once. Without a stored message to compare, only their stamps can divide them.
-	hasWaited := pr.began.Sub(t.ActiveAt()) >= continuity.NewDay
-	return (hasWaited || !t.HasMessages()) && !moldcast.SameDay(first, t.LastStamp)
+// mayBeOfOtherDay reports whether the silence before pr is so long that neither the next number nor an equal beginning
+// shows its take.
+func (pr *probation) mayBeOfOtherDay() bool { return pr.silence() >= continuity.NewDay }
+
+// isOfOtherPeriod reports whether the calendar expects another session than the target, and a night lies between the two.
+func (pr *probation) isOfOtherPeriod() bool {
+	t, first := pr.target, &pr.Packets[0].Packet
+	if pr.silence() < moldcast.ShortestNight {
+		return false
+	}
+	nearest := cmp.Or(t.HeadStamp, t.LastStamp) // Heartbeats may go on into the next period, so the last message counts.
+	if isEarlierFile := pr.channel.Offline && first.Stamp < t.History.From; isEarlierFile {
+		if pr.First > t.HighWaterMark { // Higher numbers cannot precede their take, whatever the calendar says.
+			return true
+		}
+		nearest = t.History.From
+	}
+	return !pr.channel.PeriodAt(first.Stamp).Has(nearest)
+}
+
+// hasNextNumber reports whether pr begins with exactly the number that its target expects, soon enough for that to count. A
+// heartbeat adds nothing to the take, so its number always does.
+func (pr *probation) hasNextNumber() bool {
+	return pr.First == pr.target.HighWaterMark && (pr.data == 0 || !pr.mayBeOfOtherDay())
 }
 
 // The conditions of judge.
@@ -73,7 +98,7 @@ func (pr *probation) conflicts() bool {
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (pr *probation) mayBeStandby() bool {
 	newest := continuity.Distance(pr.First, pr.expected) <= merge.MaxRepeat
-	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.nextDay()
+	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.mayBeOfOtherDay()
 
 	// A sender that has restarted during a pause soon reaches the head of a short take. Its messages must not be discarded.
 	isShort := pr.First < pr.expected/2 || !pr.newAddress && pr.First <= merge.MaxBack
@@ -111,7 +136,7 @@ func (pr *probation) endsTarget() bool {
 	// The line that began the take may have lost the reset.
 	ownReset := pr.First == t.First || pr.First < t.First && t.First-pr.First <= merge.MaxRepeat && pr.channel.Recent(t.Began)
 	// But a reset without messages that follows the end of the take, or comes on a later day, starts the next session.
-	nextStart := pr.data == 0 && (t.Ended || pr.nextDay())
+	nextStart := pr.data == 0 && (t.Ended || pr.mayBeOfOtherDay())
 	// Files come in any order, and a reset that was sent before the take may be its own.
 	precedes := pr.Packets[0].Timed() && pr.Packets[0].Stamp < t.History.From
 	isLater := !precedes && (!ownReset || nextStart)
@@ -128,13 +153,13 @@ func (pr *probation) mayHideNewDay() bool {
 	if !t.HasMessages() {
 		goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
 		mayBeAnyDay := t.HighWaterMark == 1 // Each session begins with that number.
-		return (skips || goesBack || mayBeAnyDay) && !pr.channel.Offline && pr.nextDay()
+		return (skips || goesBack || mayBeAnyDay) && !pr.channel.Offline && pr.mayBeOfOtherDay()
 	}
 	addsMessages := pr.data > 0 || skips
 	// LongestAlike is how many messages may be equal at the start of each day.
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
-	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()
+	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.mayBeOfOtherDay()
 }
 
 // mayOnlyBeginLike reports whether t is of another day, and pr has only messages with which each day may begin.
@@ -225,7 +250,7 @@ func (pr *probation) continuesWithoutPause() bool {
 // Such a probation needs a probe.
 func (pr *probation) mayHaveMissedRestart() bool {
 	skips := pr.First > pr.target.HighWaterMark || pr.skipsUnchecked()
-	return pr.target.IsDormant() || pr.nextDay() || pr.newPort || skips && !pr.leadsOtherLines()
+	return pr.target.IsDormant() || pr.mayBeOfOtherDay() || pr.newPort || skips && !pr.leadsOtherLines()
 }
 
 // mayBeTestSender reports whether pr has messages from a new address, and does not simply continue
@@ -307,9 +332,9 @@ func (pr *probation) isSlowLineStillIdle() bool {
 	return pr.data == 0 && hasNewMessages && !pr.newAddress && !t.ContradictsLine(pr.sender.Sender, &pr.Packets[0].Packet)
 }
 
-// fromAnotherDay reports whether the times of a file show that pr is not part of its target.
-func (pr *probation) fromAnotherDay() bool {
-	return pr.sharesNoMessage() && pr.Packets[0].Timed() && pr.nextDay()
+// isFileOfOtherPeriod reports whether the times of a file place pr outside the session of its target.
+func (pr *probation) isFileOfOtherPeriod() bool {
+	return pr.sharesNoMessage() && pr.Packets[0].Timed() && pr.isOfOtherPeriod()
 }
 
 // sharesNoMessage reports whether pr has messages, and none is known to equal a stored one.
@@ -335,7 +360,7 @@ func (pr *probation) restartsAfterEnd() bool {
 
 // beginsNextDay reports whether pr has only heartbeats with the number 1, and follows a silence of 12 hours.
 func (pr *probation) beginsNextDay() bool {
-	return pr.First == 1 && pr.data == 0 && pr.ends == 0 && pr.nextDay()
+	return pr.First == 1 && pr.data == 0 && pr.ends == 0 && pr.mayBeOfOtherDay()
 }
 
 // looksLikeNewStream reports whether pr has packets in sequence that repeat nothing and

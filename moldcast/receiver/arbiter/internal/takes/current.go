@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -58,11 +59,11 @@ func (r *Router) replaces(t, old *merge.Take) bool {
 	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
 }
 
-// announcesLaterDay reports whether the heartbeats of t lie above old, after 12 silent hours. Such a take becomes current
+// announcesLaterDay reports whether the heartbeats of t lie above old, after a silent night. Such a take becomes current
 // even without messages, because a capture loads only the current take. After a reload, it would otherwise begin yet
 // another take, and the hole of t would never be repaired.
 func announcesLaterDay(t, old *merge.Take) bool {
-	isLongAfter := time.Duration(t.FirstStamp-old.LastStamp) >= continuity.NewDay
+	isLongAfter := time.Duration(t.FirstStamp-old.LastStamp) >= moldcast.ShortestNight
 	return isLongAfter && t.HighWaterMark > old.HighWaterMark
 }
 

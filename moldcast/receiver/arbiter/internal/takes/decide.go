@@ -57,7 +57,7 @@ func (r *Router) isUndecided(t *merge.Take) bool {
 	for _, snd := range r.senders {
 		pr := snd.probation
 		hasWaited := pr != nil && pr.target == t && r.channel.Now.Sub(pr.began) >= undecidedAfter
-		if hasWaited && slices.ContainsFunc(pr.Packets, pr.isNew) && !pr.nextDay() {
+		if hasWaited && slices.ContainsFunc(pr.Packets, pr.isNew) && !pr.mayBeOfOtherDay() {
 			return true
 		}
 	}

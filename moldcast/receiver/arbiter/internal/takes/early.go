@@ -120,7 +120,7 @@ func (r *Router) mayBeOfSuccessor(snd *sender, p *merge.Packet) bool {
 // pr must wait. After any other result, the usual rules decide.
 func (r *Router) compareWithSuccessor(pr *probation, force bool) merge.Match {
 	hasLowHeartbeats := pr.data == 0 && pr.First < pr.expected
-	hasOwnEvidence := pr.same+pr.different > 0 || pr.reset || hasLowHeartbeats || pr.nextDay()
+	hasOwnEvidence := pr.same+pr.different > 0 || pr.reset || hasLowHeartbeats || pr.mayBeOfOtherDay()
 	if hasOwnEvidence || !isEarlyNumber(pr.First) || !r.hasRestartedOnOtherLine(pr.sender, pr.target) {
 		return merge.Unknown
 	}

@@ -44,8 +44,9 @@ const (
 	reject   decision = "reject"
 	stale    decision = "stale" // The heartbeats or ends of a stale sender are ignored while they repeat their number.
 
-	firstTake  decision = "" // The first take of a session needs no reason.
-	followsEnd decision = "messages follow the End of Session"
+	firstTake   decision = "" // The first take of a session needs no reason.
+	otherPeriod decision = "the calendar expects another session; see the key session_lasts"
+	followsEnd  decision = "messages follow the End of Session"
 )
 
 // evidence says how long a probation has waited, and whether it is a real stream.
@@ -105,7 +106,7 @@ func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	back := pr.goesBack()
 	restart := e // the evidence for the cases that begin a take
 	isOwnRestart := back && contradictsItself && !pr.channel.Offline
-	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.
+	isNextSession := pr.channel.Feed.Dated() && (back || pr.isOfOtherPeriod()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
 		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.
 		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
@@ -198,8 +199,8 @@ func (pr *probation) judgeOtherLine(e evidence) decision {
 // repetition, late packets, or a restart whose numbers the take does not hold.
 func (pr *probation) judgeBack(e evidence) decision {
 	switch {
-	case pr.fromAnotherDay():
-		return "the session was silent for 12 hours"
+	case pr.isFileOfOtherPeriod():
+		return otherPeriod
 	case pr.unproven() && e.confirmed:
 		// A needless take only stores messages twice. Continuing the wrong take would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
@@ -217,7 +218,7 @@ func (pr *probation) judgeBack(e evidence) decision {
 		return e.orUnopposed().ifConfirmed("the session was silent for 12 hours")
 	case !e.confirmed, !pr.looksLikeNewStream(): // That is too little to begin a take.
 		return sameTake
-	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterControls():
+	case pr.isEarlierPart(), pr.connects() && !pr.mayBeOfOtherDay(), pr.onlyLaterControls():
 		return sameTake
 	}
 	return "the sequence numbers begin again"
@@ -234,8 +235,8 @@ func (pr *probation) judgeAhead(e evidence) decision {
 		return "a supplier holds other messages than the archive"
 	case match == merge.Same:
 		return sameTake
-	case pr.nextDay() && (pr.data > 0 || pr.First != pr.target.HighWaterMark):
-		return "the session was silent for 12 hours"
+	case pr.isOfOtherPeriod() && !pr.hasNextNumber():
+		return otherPeriod
 	case pr.target.End != 0 && pr.First > pr.target.End+merge.MaxRepeat && !pr.onlyEnds():
 		return e.orUnopposed().ifConfirmed(followsEnd)
 	case !pr.mayBeTestSender(): // It continues the take, without waiting for the old address.
