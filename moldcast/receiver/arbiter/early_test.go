@@ -109,8 +109,10 @@ func TestEarlyRestartUnderLossDiscardsNothingAndHidesNoMix(t *testing.T) {
 		v.setCut(false)
 		v.finish()
 
-		hidesMix := slices.ContainsFunc(v.takes, func(t *take) bool { return t.isMixed() && t.looksSound() })
-		if v.hasDiscarded() || hidesMix && v.isShown && !v.fillsUnseen {
+		hasDiscarded := v.hasDiscarded()
+		v.settleStrays()
+		hidesMix := slices.ContainsFunc(v.takes, func(t *take) bool { return t.isMixed() && t.looksSound() && len(t.strays) == 0 })
+		if hasDiscarded || hidesMix && v.isShown && !v.fillsUnseen {
 			v.fail(seed)
 		}
 	}

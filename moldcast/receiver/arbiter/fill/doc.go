@@ -29,7 +29,8 @@
 // After an equal answer, a server is trusted for two round trips, and a stream for 500 ms. After a different one, it is not.
 // If it is not trusted, the newest stored message is requested as a check. A MoldUDP64 source that ignores
 // five checks in 100 ms holds none of our messages. It is trusted if the lines are live and no other take is open.
-// A take without messages trusts a source only if no other take is open.
+// A take without messages trusts a source only if no other take is open. It is put in doubt if that peer turns out to have
+// had a message before our heartbeats announced it.
 // An equal answer needs that check too if it repeats only the first messages, with times from before the take.
 // After a restart, the old take is not extended by messages that a peer has received after our last packet of it.
 // After a different answer, a source gets no request for a second, unless it is the only one.

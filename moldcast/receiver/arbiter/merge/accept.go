@@ -129,6 +129,10 @@ func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet
 		return // The datagrams are numbered by arrival, so their numbers cannot show a restart.
 	}
 	t.noteSeqRegression(snd, p, equal)
+	if t.HasRestarted && p.Kind == moldcast.Data && t.FirstNew(p.Range()) != 0 {
+		t.HasRestarted = false // One doubt is enough.
+		snd.Continuity.Suspect(moldcast.Conflict)
+	}
 	if mayHaveRestarted := t.Continuity.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
 		t.Distrust() // Each source of repairs must now repeat a stored message before it is trusted again.
 	}
@@ -161,7 +165,8 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 }
 
 // RecordConflict handles a packet that has other bytes for stored messages. The stored bytes stay, those of the packet
-// become strays, and the place becomes a discontinuity. The packet may come from a standby that has taken over, so its messages above the head are still stored.
+// become strays, and the place becomes a discontinuity. The packet may come from a standby that has taken over, so its
+// messages above the head are still stored.
 func (t *Take) RecordConflict(snd *Sender, p *Packet) {
 	snd.conflicts++
 	belowHead := p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()

@@ -9,7 +9,7 @@
 // # Messages
 //
 // A new message is stored at once, in any order. A copy counts as a duplicate. If a message
-// arrives twice with different bytes, the first bytes stay. That packet counts as conflicts and
+// arrives twice with different bytes, the first bytes stay. That packet is kept as a stray, counts as conflicts and
 // opens a discontinuity with the reason conflict. Its messages above the head are still stored.
 // A message that the archive refuses counts as queue_dropped, and stays missing.
 // A packet without a number is stored as a control packet, from each line.

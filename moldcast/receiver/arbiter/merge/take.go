@@ -38,7 +38,10 @@ type Take struct {
 
 	End   moldcast.Seq // the number in an End of Session, or 0
 	Ended bool         // The end is confirmed; see ConfirmEnd.
-	claim claim        // the newest heartbeat above the head, or End of Session
+
+	// HasRestarted says that one line has shown a restart which the others can miss. Their next new message is in doubt.
+	HasRestarted bool
+	claim        claim // the newest heartbeat above the head, or End of Session
 
 	current   bool // It answers the requests for its session name.
 	undecided bool // see IsUndecided

@@ -83,9 +83,7 @@ func (pr *probation) hasNextNumber() bool {
 func (pr *probation) isOutvoted() bool { return pr.data == 0 && pr.rivalAt != 0 }
 
 // goesBack reports whether the numbers of pr look like a restart.
-func (pr *probation) goesBack() bool {
-	return pr.channel.GoesBack(pr.First, pr.expected) || pr.isEarlyRestart()
-}
+func (pr *probation) goesBack() bool { return pr.channel.GoesBack(pr.First, pr.expected) }
 
 // conflicts reports whether pr contradicts stored messages. A single different packet is only damaged if equal packets
 // follow it, which pr.agreeing counts. But damage does not produce a reset.
@@ -95,15 +93,11 @@ func (pr *probation) conflicts() bool {
 }
 
 // mayBeStandby reports whether a standby may have sent pr, which does not go back. A standby
-// repeats only the newest numbers of a running session, so its conflicts are no restart.
+// repeats only the newest numbers of a running session, so its conflicts are no restart. After a pause, it has another address.
 func (pr *probation) mayBeStandby() bool {
 	newest := continuity.Distance(pr.First, pr.expected) <= merge.MaxRepeat
 	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.mayBeOfOtherDay()
-
-	// A sender that has restarted during a pause soon reaches the head of a short take. Its messages must not be discarded.
-	isShort := pr.First < pr.expected/2 || !pr.newAddress && pr.First <= merge.MaxBack
-	mayHaveRestarted := !pr.targetLive && isShort
-	return newest && running && !mayHaveRestarted
+	return newest && running && (pr.targetLive || pr.newAddress)
 }
 
 // takesOver reports whether pr simply continues its target, as after a failover. A sender that
@@ -176,17 +170,9 @@ func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
 // restarted says that pr is known to leave its target. Otherwise t must have begun while pr waited, and have the nearer number.
 func (pr *probation) mayHaveBegunWith(t *merge.Take, restarted bool) bool {
 	isLive := !t.IsDormant() && pr.began.Sub(t.ActiveAt()) <= pr.channel.Silence()
-	isOfOtherDay := t.LastStamp != 0 && !moldcast.SameDay(pr.Packets[0].Stamp, t.LastStamp) // A paused process reads days at once.
 	isNearer := continuity.Distance(pr.First, t.HighWaterMark) < continuity.Distance(pr.First, pr.expected)
 	mayShareRestart := restarted || t.Began >= pr.began && isNearer
-	return mayShareRestart && isLive && !isOfOtherDay && !t.FollowedOn(pr.sender.Line)
-}
-
-// hasNextMessageOf reports whether pr begins with the message that a running take expects. After a failover
-// just behind a reset, that message comes from an address which is still compared with the take before.
-func (pr *probation) hasNextMessageOf(t *merge.Take) bool {
-	isRecent := time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() < time.Minute
-	return !t.Ended && pr.data > 0 && pr.First == t.HighWaterMark && isRecent
+	return mayShareRestart && isLive && !t.FollowedOn(pr.sender.Line)
 }
 
 // beginsBelow reports whether pr begins at 1, far below a take that was joined late. In a dated feed, which has no session
@@ -212,12 +198,6 @@ func (pr *probation) controlsBelowHead() bool {
 // to compare. A restart looks the same, so it is judged like a probation that goes back.
 func (pr *probation) onlyFillsAfterPause() bool {
 	return !pr.targetLive && pr.fills > 0 && pr.same+pr.different == 0
-}
-
-// repeatsPrunedAfterPause reports whether pr repeats numbers of a silent take that retention has deleted (pruned).
-// Nothing can be compared then. A restart looks the same, and continuing the take would discard its messages.
-func (pr *probation) repeatsPrunedAfterPause() bool {
-	return pr.repeatsPruned() && !pr.targetLive && !pr.channel.Offline
 }
 
 // repeatsPruned reports whether pr begins among the pruned messages of its target, and has no message in common with it.
@@ -308,14 +288,6 @@ func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 }
 
 // The conditions of judgeBack.
-
-// restartsUncompared reports whether the sender of the target has paused and returned to message 1, where the target has no bytes
-// that could contradict it. They were lost, or retention has deleted them. So pr needs as little evidence as a sender that
-// contradicts itself. Without a pause, message 1 may only be out of order.
-func (pr *probation) restartsUncompared() bool {
-	hasReturned := pr.sender.BelongsTo(pr.target) && pr.First == 1 && pr.isEarly
-	return hasReturned && pr.sharesNoMessage()
-}
 
 // isSlowLine reports whether pr is a new line that lags behind the others. A line cannot
 // be so slow that it delivers what was sent long before the take began.

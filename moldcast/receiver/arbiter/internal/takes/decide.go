@@ -1,6 +1,7 @@
 package takes
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -87,18 +88,8 @@ func (r *Router) decide(snd *sender, force bool) {
 		if !pr.compare(force) { // The stored messages are still being read.
 			return
 		}
-		if !force && r.awaitsPredecessor(pr) {
-			return
-		}
 		if t := r.begunElsewhere(pr); t != nil {
 			r.move(snd, t)
-			return
-		}
-		switch r.compareWithSuccessor(pr, force) {
-		case merge.Same:
-			r.move(snd, r.early.successor)
-			return
-		case merge.Pending:
 			return
 		}
 		d = pr.judge(pr.weighEvidence(force), r.isOnSecondLine(pr))
@@ -114,8 +105,8 @@ func (r *Router) decide(snd *sender, force bool) {
 	case d == reject:
 		r.endUnconfirmed(snd)
 		return
-	case d == sameTake && (pr.same > 0 || pr.afterCut() || pr.isHeld):
-		// No other take can match if pr has equal bytes, follows a short loss, or has already waited for the successor.
+	case d == sameTake && (pr.same > 0 || pr.afterCut()):
+		// No other take can match if pr has equal bytes, or follows a short loss.
 		r.continueTarget(snd)
 		return
 	}
@@ -129,16 +120,6 @@ func (r *Router) decide(snd *sender, force bool) {
 	default: // Any other decision is the reason for a new take.
 		r.beginTake(snd, d)
 	}
-}
-
-// awaitsPredecessor reports whether pr may continue a restart of the address that it replaces. That restart is decided first,
-// because the old address sends nothing more to confirm it, and pr would count against it.
-func (r *Router) awaitsPredecessor(pr *probation) bool {
-	return pr.newAddress && slices.ContainsFunc(r.senders, func(snd *sender) bool {
-		old := snd.probation
-		hasRestarted := old != nil && old.target == pr.target && snd.BelongsTo(pr.target) && old.conflicts()
-		return hasRestarted && snd.Line == pr.sender.Line && old.Next == pr.First
-	})
 }
 
 // judgeFirst judges a probation of a session that has no take.
@@ -169,8 +150,7 @@ func (r *Router) suspectRestart(pr *probation) {
 func (snd *sender) hasSuspectProbation() bool { return snd.probation != nil && snd.probation.isSuspect }
 
 // otherTake looks for an open take other than the target that holds the bytes of the probation of snd. If restarted is
-// set, it also accepts a newer take that another line has just begun, or that expects the probation's first message.
-// For a new address, it accepts the latter without restarted too.
+// set, it also accepts a newer take that another line has just begun, or that waits for its first number.
 // pending says that a comparison waits for the disk.
 func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
 	pr, newer := snd.probation, true
@@ -188,10 +168,7 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Pending:
 			pending = true
 		case merge.Unknown: // t holds none of these numbers.
-			// An old address that continues its own take stays there, although a test sender may have reached the same number.
-			hasLeftTarget := restarted || pr.newAddress
-			expected := restarted && r.Awaited(t) || hasLeftTarget && pr.hasNextMessageOf(t)
-			if found == nil && newer && (pr.mayHaveBegunWith(t, restarted) || expected) {
+			if found == nil && newer && (pr.mayHaveBegunWith(t, restarted) || restarted && r.Awaited(t)) {
 				found = t
 			}
 		}
@@ -244,7 +221,6 @@ func (r *Router) endUnconfirmed(snd *sender) {
 func (r *Router) reject(snd *sender) {
 	pr := snd.probation
 	packets := r.endProbation(snd)
-	snd.rejected = pr
 	if pr.different > 0 && snd.BelongsTo(pr.target) && snd.Near(pr.Next, pr.target.Head, continuity.NearPackets) {
 		snd.Continuity.Suspect(moldcast.Conflict) // Its next packet may continue either stream.
 	}
@@ -273,7 +249,6 @@ func (r *Router) keepStray(t *merge.Take, p *merge.Packet) {
 // move makes snd follow t instead of its target, and stores the packets of its probation there.
 func (r *Router) move(snd *sender, t *merge.Take) {
 	pr := snd.probation
-	r.early.doubtIfMixed(pr, t)
 	packets := r.endProbation(snd)
 	high := t.Number(pr.First) // snd joins t, as if it had sent the messages below high.
 	if t.IsDormant() && t.HasMessages() {
@@ -307,7 +282,7 @@ func (r *Router) beginTake(snd *sender, cause decision) {
 		} else {
 			t.Start(first, stamp)
 		}
-		r.noteEarlyRestart(pr, t)
+		pr.doubtEarlyRestart()
 		r.move(snd, t)
 	case errTooManyTakes:
 		r.reject(snd)
@@ -315,6 +290,24 @@ func (r *Router) beginTake(snd *sender, cause decision) {
 		r.channel.Counters.WrongSession += uint64(len(r.endProbation(snd)))
 	default:
 		r.RetryAt = r.channel.Now.Add(SinkRetry)
+	}
+}
+
+// doubtEarlyRestart is called when pr leaves its target for a new take. If the target has only its first numbers, another line
+// may lose the restart and then hit the next number:
+//
+//	line A   1 2 3 4   1 2 3 4 5 6 …
+//	line B   1 2 3 4           5 6 …
+//
+// So whatever other lines add to the target around that time is in doubt.
+func (pr *probation) doubtEarlyRestart() {
+	t, reached := pr.target, pr.sender.Reached() // It is 0 if that line has lost all packets.
+	if t == nil || t.IsDormant() || pr.newAddress || pr.channel.Offline || cmp.Or(reached, t.Head) > merge.MaxRepeat {
+		return
+	}
+	t.HasRestarted = true
+	if t.Head > reached && pr.began.Sub(t.StoredAt) <= lineWait && t.End == 0 {
+		t.Discontinuities.Open(moldcast.Conflict, moldcast.Range{First: max(reached, 2) - 1, Next: t.Head})
 	}
 }
 

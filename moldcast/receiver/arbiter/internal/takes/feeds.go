@@ -121,13 +121,13 @@ func (r *Router) begunElsewhere(pr *probation) *merge.Take {
 // repeats reports whether p reuses the previous number of snd with other bytes,
 // as the venue may do. Such a packet is kept without its number.
 func (snd *sender) repeats(p *merge.Packet) bool {
-	mayRepeat := p.Repeatable || snd.repeatable // p or the packet before it is of a kind whose number may be used twice.
+	mayRepeat := p.Repeatable || p.First == snd.repeatable // p or the packet before it is of a kind whose number may be used twice.
 	if !mayRepeat || p.Kind != moldcast.Data || snd.probation != nil {
 		return false
 	}
 	// CME numbers its heartbeats, so one of them may be the first packet of a restart that is not lost.
 	mayBeginTake := snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets
-	if mayBeginTake && snd.mayHaveRestartedEarly(p) {
+	if mayBeginTake && time.Duration(p.Stamp-snd.stamp) >= snd.channel.Heartbeat && !snd.channel.Offline {
 		return false
 	}
 	at := snd.PresentOrLast()

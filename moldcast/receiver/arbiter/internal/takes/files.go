@@ -7,7 +7,7 @@ import (
 
 // This file has the rules for imports. Packets from files follow the same rules as those from the network, with three
 // differences. Files come in any order, so the time of a packet selects the take (the recording of one run of a sender's
-// numbers) that it is compared with. A file may be imported twice. And nothing that is discarded can be requested later.
+// numbers) that it is compared with. A file may be imported twice. And no server fills a hole later.
 //
 // A sender is one address on one line. Its packets wait in a probation while it is unclear which take they belong to. A
 // packet is Timed if it is from a file with times.

@@ -10,12 +10,12 @@ import (
 
 // This file decides where a probation belongs. A probation is a series of packets that did not simply continue a take, and
 // waits in memory. Its target is the take that it is compared with. It may continue the target, begin another take because
-// the sender has restarted, or be rejected as stray packets.
+// the sender has restarted, or be rejected and kept as strays.
 //
 // The rules are switches in which the first case that fits wins. judge looks for restarts and strays, and judgePlace
 // handles the rest by where the numbers lie. conditions.go explains each condition, and decide.go carries the decision
 // out. In doubt, the rules prefer a needless take, which only stores messages twice, to the wrong take, which would
-// discard them.
+// mix them.
 //
 // A take is the recording of one run of a sender's numbers. The established stream is the one that has delivered the target
 // so far. A rival is a packet of that stream on the line of the probation, and speaks against a restart. A probe requests a
@@ -87,28 +87,21 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 	// A rival just after the probation began may only have been reordered, so it does not count. pr.rivalAt is the time of the
 	// last one.
 	e.unopposed = e.final && pr.rivals == 0 && pr.rivalAt.Sub(pr.began) < continuity.ReorderWindow
-	switch {
-	case pr.streak >= ConfirmPackets:
-		e.confirmed = true
-	case pr.different >= ConfirmPackets:
-		e.confirmed = e.final // Two senders use the name at the same time.
-	default:
-		e.confirmed = pr.streak >= 2 && e.unopposed
-	}
+	e.confirmed = pr.streak >= ConfirmPackets || pr.streak >= 2 && e.unopposed
 	return e
 }
 
-// judge applies the table of the package documentation. It finds strays and restarts, and leaves all other probations to
+// judge applies the rules of the package documentation. It finds strays and restarts, and leaves all other probations to
 // judgePlace. isOnSecondLine says that another line has delivered the same first packet, which rules out damage.
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
-	contradictsItself := (pr.sender.BelongsTo(t) || pr.isEarly) && pr.conflicts()
+	contradictsItself := pr.sender.BelongsTo(t) && pr.conflicts()
 	back := pr.goesBack()
 	restart := e // the evidence for the cases that begin a take
 	isOwnRestart := back && contradictsItself && !pr.channel.Offline
 	isNextSession := pr.channel.Feed.Dated() && (back || pr.isOfOtherPeriod()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
-		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.
+		// These restarts need less evidence. No new session name announces them, and a quiet feed may send only one packet.
 		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
 	}
 	switch {
@@ -155,7 +148,7 @@ func (pr *probation) judgePlace(e evidence) decision {
 	switch {
 	case pr.controlsBelowHead():
 		return e.waitOrReject() // Only messages can show their take.
-	case pr.channel.GoesBack(pr.First, pr.expected), pr.onlyFillsAfterPause(), pr.repeatsPrunedAfterPause():
+	case pr.goesBack(), pr.onlyFillsAfterPause():
 		return pr.judgeBack(e)
 	case pr.channel.Jumps(pr.First, pr.target.HighWaterMark) && !e.confirmed:
 		return e.waitOrReject()
@@ -201,13 +194,10 @@ func (pr *probation) judgeBack(e evidence) decision {
 	switch {
 	case pr.isFileOfOtherPeriod():
 		return otherPeriod
-	case pr.unproven() && e.confirmed:
-		// A needless take only stores messages twice. Continuing the wrong take would discard them.
+	case pr.unproven() && e.confirmed: // A needless take only stores messages twice, whereas strays have a limit.
 		return "the sequence numbers go back, and the stored messages cannot be read"
 	case pr.isSlowLine(), pr.isSlowLineStillIdle(), pr.hasCaughtUp():
 		return sameTake
-	case pr.restartsUncompared() && e.unopposed:
-		return "the sequence numbers begin again"
 	case pr.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
 	case pr.rivals >= 2: // The established stream continues, so the probation is only late.

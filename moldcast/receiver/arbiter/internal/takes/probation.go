@@ -43,12 +43,8 @@ type probation struct {
 	newPort       bool // its sender used another port before a pause
 	targetLive    bool // target was receiving packets when the probation began
 	reset         bool // it begins with a sequence reset that the venue has announced
-	isEarly       bool // other bytes in it would show an early restart of target; see early.go
-	isHeld        bool // it has waited because another line has shown an early restart
 	leavesEmpty   bool // it begins below the heartbeats of its sender, in a target without messages
 	isSuspect     bool // it may be a restart, so the sources of repairs are no longer trusted
-
-	precedesRestart bool // a packet that goes back below it has forced its decision
 
 	// A rival is a packet that continues target on the same line.
 	rivals  int // since the last packet of the probation
@@ -73,16 +69,7 @@ func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	// packets lie between the two.
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
 	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
-	// A near packet with other bytes breaks pr only if pr is known to be a restart. Until then the stored messages may still
-	// be on their way from the disk, and a forced decision would discard pr.
-	isRestart := pr.different > 1
-	return pr.resumesTarget(p) || pr.restartsEarlyAt(p) || isFar && (!isNear || isRestart && pr.isContradictedBy(p))
-}
-
-// isContradictedBy reports whether p has other bytes than a packet of pr with the same number, as after a second restart.
-func (pr *probation) isContradictedBy(p *merge.Packet) bool {
-	own := pr.dataAt(p.First)
-	return p.Kind == moldcast.Data && own != nil && own.First == p.First && !sameFirstMessage(own.Msgs, p.Msgs)
+	return pr.resumesTarget(p) || isFar && !isNear
 }
 
 // resumesTarget reports whether p returns from the conflicts in pr to the place where its sender had left the target.
@@ -91,27 +78,13 @@ func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
 	// p is near the number that was expected in the target, and not near the end of pr.
 	skipsToHead := snd.Near(p.First, pr.expected, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
-	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !pr.claimsAfterEarlyRestart(p)
+	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead
 }
 
 func (pr *probation) noteRival() {
 	pr.rivals++
 	pr.streak = 0
 	pr.rivalAt = pr.channel.Now
-}
-
-// continueRejected lets pr inherit the evidence of a probation that it exactly continues.
-// On a very quiet feed, each packet of a restart arrives after the previous probation was rejected.
-// The same holds for a slow test sender beside the venue.
-func (pr *probation) continueRejected(old *probation) {
-	continuesOld := old != nil && old.target == pr.target && old.Next == pr.First
-	// For the target's own address, the old evidence holds only if the target has been silent since.
-	if continuesOld && (pr.newAddress || pr.target.ActiveAt() <= old.began) {
-		pr.First = old.First
-		pr.consecutive = true
-		pr.streak = old.streak
-		pr.different = old.different
-	}
 }
 
 // compare compares the new packets of pr with its target. It returns false while
@@ -137,9 +110,6 @@ func (pr *probation) compare(force bool) bool {
 		case p.match == merge.Different:
 			pr.different++
 			pr.agreeing = 0
-			if pr.isEarly { // The other lines wait for this decision, so heartbeats at the beginning of pr must not prolong it.
-				pr.due = min(pr.due, pr.channel.Now.Add(2*pr.channel.Heartbeat))
-			}
 		case p.match == merge.Same:
 			pr.agree()
 		case pr.target.FitsHole(p.Range()):

@@ -49,8 +49,8 @@ var ErrUnwanted = errors.New("the recording is not wanted")
 //	1           goes back with other bytes, and begins a probation
 //	2 … 16      join the probation, and confirm it; take 2 begins with all 16 packets
 //
-// Had 5002, 5003, … followed instead of 2, they would have been stored, and packet 1 discarded as a conflict. The first
-// 100 numbers of a take have rules of their own, in early.go. Other packages only read the fields, except RetryAt.
+// Had 5002, 5003, … followed instead of 2, they would have been stored, and packet 1 kept as a stray.
+// Other packages only read the fields, except RetryAt.
 type Router struct {
 	Takes      []*merge.Take    // the open ones, oldest first
 	Current    *merge.Take      // nil before the first take
@@ -63,7 +63,6 @@ type Router struct {
 	senders       []*sender
 	storedSenders []netip.Addr // the addresses that the current stored take lists
 	reset         reset        // the newest sequence reset that the venue has announced
-	early         earlyRestart // the newest restart of a take that had only its first numbers
 	checks        []Check      // the buffer for the result of Checks
 }
 
@@ -72,11 +71,9 @@ type Router struct {
 type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
-	stamp      moldcast.Stamp  // of its newest packet
-	dataStamp  *moldcast.Stamp // of the newest messages on its line, from any address; see noteMessages
-	repeatable bool            // The venue may use the number of its newest packet once more.
-	probation  *probation      // nil unless packets wait for a decision
-	rejected   *probation      // its last rejected probation, without the packets; see continueRejected
+	stamp      moldcast.Stamp // of its newest packet
+	repeatable moldcast.Seq   // the number of its newest packet, if the venue may use that once more
+	probation  *probation     // nil unless packets wait for a decision
 }
 
 // NewRouter returns a Router without takes. Call Begin before the first packet.
@@ -96,9 +93,6 @@ func (r *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
 // Remove forgets a closed take.
 func (r *Router) Remove(t *merge.Take) {
 	r.Takes = slices.DeleteFunc(r.Takes, func(o *merge.Take) bool { return o == t })
-	if t == r.early.ended || t == r.early.successor {
-		r.early = earlyRestart{}
-	}
 	for _, snd := range r.senders {
 		snd.Forget(t)
 	}
@@ -149,7 +143,10 @@ func (r *Router) Route(p *merge.Packet) {
 		r.routeUnnumbered(snd, p)
 		return
 	}
-	snd.repeatable = p.Repeatable
+	snd.repeatable = 0
+	if p.Repeatable {
+		snd.repeatable = p.First
+	}
 	r.routeNumbered(snd, p)
 }
 
@@ -178,7 +175,6 @@ func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		return
 	}
 	if pr := snd.probation; pr != nil && pr.isBrokenBy(p) {
-		pr.precedesRestart = p.First < pr.Next
 		pr.consecutive = false // Packets in random order are not a stream.
 		if pr.resumesTarget(p) {
 			pr.noteRival()
@@ -235,7 +231,6 @@ func (r *Router) senderOf(p *merge.Packet) *sender {
 	}
 	isListed := slices.Contains(r.storedSenders, p.Sender.Addr())
 	snd := &sender{channel: r.channel, Sender: merge.NewSender(r.channel.Now, p, isListed)}
-	snd.dataStamp = r.dataStampOf(p.Line)
 	r.senders = append(r.senders, snd)
 	return snd
 }
@@ -269,18 +264,17 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 	case (port == pr.port) != (port == snd.Port()): // The port matches exactly one of the two.
 		return port == pr.port
 	}
-	continuesClearRestart := pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets)
-	return continuesClearRestart || pr.claimsAfterEarlyRestart(p) || continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
+	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
 }
 
 // continues reports whether p certainly belongs to the take of snd.
 func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	t := snd.Take()
 	switch {
-	case r.resets(snd, p), r.mayBeOfSuccessor(snd, p), snd.goesBackInEmpty(t, p):
+	case r.resets(snd, p), snd.goesBackInEmpty(t, p):
 		return false
 	case r.channel.GoesBack(p.First, snd.High()):
-		return snd.probation == nil && t.FitsHole(p.Range()) && !snd.mayHaveRestartedEarly(p)
+		return snd.probation == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p): // The skip may hide a reset or a restart.
@@ -296,8 +290,7 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 // contradictsLikeRestart reports whether p has other bytes than the stored messages, at a number that a standby does not explain.
 func (snd *sender) contradictsLikeRestart(p *merge.Packet) bool {
 	isOlder := p.First+merge.MaxRepeat < snd.High() // It goes back further than a standby would.
-	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.mayHaveRestartedEarly(p))
-	return isSuspect && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+	return isOlder && p.Kind == moldcast.Data && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // goesBackInEmpty reports whether t has no message to compare, and p lies below what snd itself has announced in it. The
@@ -345,11 +338,9 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		pr.leavesEmpty = snd.goesBackInEmpty(t, p)
-		pr.isEarly = !pr.newAddress && !t.IsDormant() && snd.mayHaveRestartedEarly(p)
 		if !pr.targetLive {
 			t.ConfirmEnd() // Nothing has contradicted an End of Session during the silence.
 		}
-		pr.continueRejected(snd.rejected)
 	}
 	// A heartbeat or end from a new address waits for the next packet of the established sender, which may be idle.
 	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data {
@@ -359,7 +350,6 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		r.announce(reset{target: pr.target, first: p.First, at: r.channel.Now})
 	}
 	snd.probation = pr
-	snd.rejected = nil
 	r.Probations++
 }
 
@@ -379,12 +369,7 @@ func (r *Router) staysWithLast(snd *sender, p *merge.Packet) bool {
 	if t.Began <= current.Began { // Only a slow line still delivers the take before a restart.
 		return isNearer && p.First > last.High() && time.Duration(p.Stamp-current.FirstStamp) <= lineWait
 	}
-
-	// snd has begun a newer take, which is not current yet. It may have lost its first messages, or be a test sender.
-	hasMissedOpening := isEarlyNumber(p.First) || !t.HasMessages() && p.First < current.Head
-	// A full disk may keep today's take empty until its numbers have passed those of an earlier day.
-	isCurrentOfEarlierDay := !moldcast.SameDay(p.Stamp, max(current.LastStamp, current.IdleUntil))
-	return isNearer || hasMissedOpening || isCurrentOfEarlierDay
+	return isNearer // snd has begun a newer take, which is not current yet.
 }
 
 func (r *Router) endProbation(snd *sender) []*waitingPacket {
@@ -396,9 +381,6 @@ func (r *Router) endProbation(snd *sender) []*waitingPacket {
 
 // accept passes a packet to a take.
 func (r *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
-	if p.Kind == moldcast.Data {
-		snd.noteMessages(t, p)
-	}
 	if continues := t.Accept(snd.Sender, p); continues && r.Probations > 0 {
 		r.noteRival(snd, p)
 	}
@@ -407,6 +389,9 @@ func (r *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
 func (r *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
 		p.Proved = p.match == merge.Same
+		if p.match == merge.Pending { // The disk was too slow to show that it is a duplicate.
+			t.Refuse(&p.Packet)
+		}
 		if p.match == merge.Different {
 			t.RecordConflict(snd.Sender, &p.Packet)
 		} else {
