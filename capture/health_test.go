@@ -167,7 +167,7 @@ func TestContradictingLineDegrades(t *testing.T) {
 		sendOnBoth(40, 1)
 		l.want("degraded line_conflictB")
 		l.logged("line B (239.255.0.2:26400) carries other", 1)
-		if doubts := l.archive.take(1).Info().Doubts; len(doubts) != 1 || doubts[0].Reason != moldcast.Conflict {
+		if doubts := l.archive.take(1).Info().Doubts; len(doubts) != 2 || doubts[0].Reason != moldcast.Conflict || doubts[1].Reason != moldcast.Strays {
 			t.Errorf("the doubts are %v", doubts)
 		}
 		sendOnBoth(30, 0)

@@ -51,8 +51,8 @@
 //
 // A hole is a range of messages that is known to be missing. A doubt says that the recording may be wrong
 // although it has no hole, for example because the sender may have restarted unseen. A fault is damage to a file.
-// A hold forbids any deletion. The manifest of a recording lists its segments, and the archive's one audit log lists them
-// again, so that the loss of either shows.
+// A stray is a received packet that fits no take, and is kept beside one. A hold forbids any deletion. The manifest of a
+// recording lists its segments, and the archive's one audit log lists them again, so that the loss of either shows.
 //
 // A line is one of the redundant network paths on which a feed arrives. A unit is a part of a feed with its own numbers, and
 // is recorded as its own channel, such as "cboe.3". A control packet uses no sequence number: it is a heartbeat, an End of

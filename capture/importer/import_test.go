@@ -110,11 +110,11 @@ func TestImportKeepsStoredMessageInConflict(t *testing.T) {
 	if got := exported(t, ar, "S")[39]; got != "40 +39 m40" {
 		t.Error("the message was overwritten:", got)
 	}
-	// A single packet with a conflict is refused as a whole, and that is reported.
+	// A single packet with a conflict becomes a stray as a whole, and that is reported.
 	p := dataOf("S", lineA, 200, 49, 4, "m")
 	copy(p.data[moldcast.HeaderSize+2:], "x49")
 	s, errs = importFaulty(t, ar, config{Channel: lineA.String()}, captureFile(t, "y.pcap", p))
-	if s.Conflicts != 1 || s.Messages != 0 || s.Duplicates != 2 || !strings.Contains(errs, "(49..52) may be lost") {
+	if s.Conflicts != 1 || s.Messages != 0 || s.Duplicates != 2 || !strings.Contains(errs, "is kept as a stray") {
 		t.Errorf("%+v", s)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file defends against single wrong times in a capture file. A silence of continuity.NewDay (12 hours) begins a new take
+// This file defends against single wrong times in a capture file. A silence of continuity.NewDay (12 hours) may begin a new take
 // (another recording), so one such time could split a day, or join two:
 //
 //	message   41         42               43

@@ -487,7 +487,7 @@ func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
 			r.publish('a', q, q+4999)
 			must(foreign.Send([][]byte{packet('x', 1, 5), packet('x', 5, 9), packet('x', q+5000, q+5010)}))
 		}
-		r.end(t, "<nil>", "[1..50000]")
+		r.end(t, ErrUnverified.Error(), "[1..50000]") // The foreign messages are strays, which a listener cannot keep.
 	})
 }
 

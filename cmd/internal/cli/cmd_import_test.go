@@ -73,6 +73,25 @@ func TestImportReportsHolesAndConflicts(t *testing.T) {
 	}
 }
 
+func TestStraysAreKeptOnceAndCanBeRead(t *testing.T) {
+	t.Parallel()
+	ar := archiveDir(t)
+	f := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 4), dataOf("S", lineA, 2, 3, 2, "x"), dataTo(lineA, 3, 5, 1), control(lineA, 4, 6, moldcast.EndCount))
+	for range 2 { // A repeated import adds nothing.
+		mustExit(t, 1, ar, "import", f)
+		printed, _ := mustExit(t, 0, ar, "cat", "S", "--strays")
+		wantMatch(t, printed, `\A3 .* hex=7833\n4 .* hex=7834\n\z`)
+	}
+	report, errs := mustExit(t, 1, ar, "verify", "S")
+	wantMatch(t, report+errs, "unverified.*2 stray messages")
+	shown, _ := mustExit(t, 0, ar, "show", "S")
+	wantMatch(t, shown, "strays +2 messages")
+
+	mustExit(t, 0, ar, "repair", "S", "--accept", "--reason", "a test sender")
+	report, _ = mustExit(t, 0, ar, "verify", "S")
+	wantMatch(t, report, "intact.*2 stray messages")
+}
+
 func TestExportOfTwoLinesWithAHole(t *testing.T) {
 	t.Parallel()
 	ar := archiveDir(t)

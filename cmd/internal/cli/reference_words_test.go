@@ -25,6 +25,7 @@ var statusWords = []struct {
 	{"Reasons of a hole", "moldcast/hole.go", "NotCaptured", nil},
 	{"Reasons of a possible restart", "moldcast/doubt.go", "Skipped", nil},
 	{"Reasons of a loss of unknown size", "moldcast/doubt.go", "Dropped", nil},
+	{"Reasons that concern strays", "moldcast/doubt.go", "Strays", nil},
 	{"States of a doubt", "moldcast/doubt.go", "Open", nil},
 	{"Days without a recording", "store/internal/judge/facts.go", "Closed", nil},
 	{"Causes of an unproved time", "store/internal/judge/facts.go", "Down", nil},

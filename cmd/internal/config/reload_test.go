@@ -22,7 +22,7 @@ func TestEachChangeOfAReceivingKeyReplacesItsChannel(t *testing.T) {
 		"request_server": with(server, "login=a login=b answers=239.255.0.2:1 answers=1@239.255.0.2:1 interface=a interface=b "+
 			"product=1 product=2 channel=1 channel=2 quota=10 quota=20 window=1 window=2"),
 	}
-	usual := strings.Fields("3 4 3s 4s true 127.0.0.1:1 127.0.0.1:2 beginning live nic stall")
+	usual := strings.Fields("3 4 3s 4s true 127.0.0.1:1 127.0.0.1:2 beginning live nic stall week name")
 	for i, key := range New().Defaults.Keys() {
 		if slices.Contains(inPlaceKeys, key.Name) {
 			continue

@@ -29,6 +29,7 @@ const (
 	labelNoBefore      = "no packet before the period"
 	labelNoAfter       = "no packet after the period"
 	labelRunning       = "the period is not over"
+	labelLongChange    = "a whole session may have passed between the end and the next recording"
 	labelUnconfirmed   = "no heartbeat or end confirms the last number before the next recording"
 	labelOutside       = "no packet in the period"
 	labelAccepted      = "accepted"
@@ -40,7 +41,7 @@ const (
 )
 
 // labels has the order in which the reasons are printed, the most important one first.
-var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelStrays, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
+var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelStrays, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelLongChange, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
 
 // VerdictLine is the last line of capture, import and sessions.
 func VerdictLine(list []store.Summary) string {
@@ -186,6 +187,8 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	case period.IsRunning:
 		add(labelRunning, "")
 	case period.HasEnd: // The end is proved, so there is nothing to add.
+	case period.IsUnconfirmed && r.HasEnd:
+		add(labelLongChange, "")
 	case period.IsUnconfirmed:
 		add(labelUnconfirmed, "")
 	case !period.To.IsZero():

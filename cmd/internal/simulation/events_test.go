@@ -503,7 +503,7 @@ func pruneOlder(s *site, age string) func() {
 	if before.After(s.prunedBefore) {
 		s.prunedBefore = before
 	}
-	return s.operate(nil, "prune", "--before", before.Format(time.RFC3339))
+	return s.operate(nil, "prune", "--before", before.Format(time.RFC3339), "--yes") // A slow clock takes that time for the future.
 }
 
 func backUp(s *site, _ string) func() {

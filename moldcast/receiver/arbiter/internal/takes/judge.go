@@ -45,7 +45,7 @@ const (
 	stale    decision = "stale" // The heartbeats or ends of a stale sender are ignored while they repeat their number.
 
 	firstTake   decision = "" // The first take of a session needs no reason.
-	otherPeriod decision = "the calendar expects another session; see the key session_lasts"
+	otherPeriod decision = "the calendar expects another session after this silence"
 	followsEnd  decision = "messages follow the End of Session"
 )
 
