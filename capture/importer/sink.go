@@ -17,7 +17,7 @@ import (
 )
 
 // A dated feed has no session names, so its recordings are named after the day on which they began. maxEarlier is how many
-// earlier names are searched for a recording that is still running. One is not enough, because stray packets may have begun
+// earlier names are searched for a recording that is still running. One is not enough, because isolated packets may have begun
 // recordings with later names.
 const maxEarlier = 8
 

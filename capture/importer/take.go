@@ -284,7 +284,7 @@ func (t *take) Close(closed, next *merge.Take) {
 	}
 	t.isNewInBatch = false
 	t.Recording.SetCurrent(closed.IsCurrent())
-	// If t is not current and no take continues it, it holds only stray packets, and must not replace the previous take.
+	// If t is not current and no take continues it, it holds only isolated packets, and must not replace the previous take.
 	if t.previous != nil && (closed.IsCurrent() || next != nil) {
 		t.previous.Supersede(t.Ref().String())
 	}

@@ -160,7 +160,7 @@ func (r *Recording) Withdraw() { r.change("Withdraw", noArgument) }
 // AddLostUnsequenced records that so many unsequenced packets are lost.
 func (r *Recording) AddLostUnsequenced(packets uint64) { r.change("AddLostUnsequenced", packets) }
 
-// AddControl records an End of Session or an unsequenced packet.
+// AddControl records an End of Session, an unsequenced packet or a stray.
 func (r *Recording) AddControl(m moldcast.ControlPacket) { r.change("Mark", m) }
 
 // AddDoubt records a possible loss or restart that the sequence numbers do not show.

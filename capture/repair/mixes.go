@@ -192,8 +192,8 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 	return len(replaced) > 0 || hasMissedRestart && !s.pairsOf(ours.Ref())[0].reachesBackInOneTake(ctx)
 }
 
-// reachesBackInOneTake reports whether the part of ours that precedes theirs is no sign of an earlier take. The other site also
-// begins a new recording after 12 hours without a packet, and that must not replace a sound one here.
+// reachesBackInOneTake reports whether the part of ours that precedes theirs is no sign of an earlier take. The other site may
+// also begin a new recording after a long silence, and that must not replace a sound one here.
 func (p pair) reachesBackInOneTake(ctx context.Context) bool {
 	v := p.ours.View
 	// After a read error, the numbers are 0, which shows nothing.

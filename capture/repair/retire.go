@@ -242,8 +242,8 @@ func (c *channelSync) addContained(ctx context.Context, contained *moldcast.Set,
 			return err
 		}
 		for _, p := range block {
-			isHeld := slices.ContainsFunc(takes, func(take *listing.Recording) bool { return holds(take, p) })
-			if isHeld || isOfPrunedPart(redundant, p, oldest) {
+			isInTake := slices.ContainsFunc(takes, func(take *listing.Recording) bool { return holds(take, p) })
+			if isInTake || isOfPrunedPart(redundant, p, oldest) {
 				contained.Add(p.Range())
 			}
 		}

@@ -135,7 +135,7 @@ func (s *pairing) hidesOurTimes(ctx context.Context, r *listing.Recording) bool 
 }
 
 // takesBeside returns our recordings that may replace a redundant one: those of its session that overlap it in time, or are less
-// than newDay apart from it (a negative overlap is a pause). After a longer pause, the session name counts as reused.
+// than newDay apart from it (a negative overlap is a pause). After a longer pause, equal messages may be of another day.
 func (s *pairing) takesBeside(redundant *listing.Recording) []*listing.Recording {
 	return filter(s.ours, func(r *listing.Recording) bool {
 		return haveOneSession(r, redundant) && overlap(r, redundant) > -newDay
@@ -146,7 +146,7 @@ func (s *pairing) takesBeside(redundant *listing.Recording) []*listing.Recording
 // it already. No source sends such packets. What is known of the lost ones moves too, because they fail the date.
 func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Recording) error {
 	takes, info := c.pairing.takesBeside(redundant), redundant.View.Info()
-	lostStrays := filter(info.Doubts, func(d moldcast.Doubt) bool { return d.Reason == moldcast.StraysLost })
+	lostStrays := lostStraysOf(redundant.View)
 	if info.Unsequenced+info.UnsequencedLost+info.Strays == 0 && len(lostStrays) == 0 {
 		return nil
 	}

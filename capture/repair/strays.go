@@ -42,7 +42,7 @@ func settleStraysOf(ctx context.Context, dial remote.Dialer, v *store.View, d mo
 			takes = append(takes, take)
 		}
 	}
-	if areHeld, err := holdStrays(takes, v); !areHeld {
+	if areHeld, err := allStrays(v, func(m moldcast.ControlPacket) bool { return isHeld(takes, m) }); !areHeld {
 		return false, err
 	}
 	d.State = moldcast.Proved // A later stray has replaced d by a doubt with another time, which stays open.
@@ -53,19 +53,28 @@ func settleStraysOf(ctx context.Context, dial remote.Dialer, v *store.View, d mo
 	return err == nil, err
 }
 
-// holdStrays reports whether each stray that v has ever kept is readable, and is in one of some takes.
-func holdStrays(takes []*listing.Recording, v *store.View) (bool, error) {
+// allStrays reports whether each stray that v has ever kept is readable, and satisfies a condition.
+func allStrays(v *store.View, satisfies func(moldcast.ControlPacket) bool) (bool, error) {
 	unread := v.StrayBytes()
 	for m, err := range v.Strays().All {
-		if err != nil {
+		if err != nil || !satisfies(m) {
 			return false, err
-		}
-		if !isHeld(takes, m) {
-			return false, nil
 		}
 		unread -= min(unread, uint64(len(m.Datagram)))
 	}
 	return unread == 0, nil
+}
+
+// lostStraysOf returns the doubts that must outlive v, because they concern strays that cannot be copied.
+func lostStraysOf(v *store.View) (lost []moldcast.Doubt) {
+	areReadable, _ := allStrays(v, func(moldcast.ControlPacket) bool { return true }) // The copying reports a read error.
+	for _, d := range v.Info().Doubts {
+		if d.Reason == moldcast.StraysLost || d.Reason == moldcast.Strays && !areReadable {
+			d.Reason = moldcast.StraysLost
+			lost = append(lost, d)
+		}
+	}
+	return lost
 }
 
 // isHeld reports whether one of some takes has the messages of a stray. Only a take within 12 hours counts, because two days may

@@ -39,7 +39,7 @@ func (l sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 }
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
-// that the arbiter can distinguish a restart from a few stray packets.
+// that the arbiter can distinguish a restart from a few isolated packets.
 func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted

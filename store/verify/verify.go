@@ -172,7 +172,7 @@ func bytesOf(info store.Info, messages uint64) uint64 {
 }
 
 // leaveOutVoid keeps the recordings out of the verdict that belong to no day: those of an unknown sender, deleted ones and
-// redundant ones. One stray packet would otherwise spoil the verdict for good. It leaves out nothing if the archive has only
+// redundant ones. One foreign packet would otherwise spoil the verdict for good. It leaves out nothing if the archive has only
 // such recordings. One that was not deleted still counts if it has a fault.
 func (r *Report) leaveOutVoid() {
 	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.IsVoid() }) {

@@ -84,7 +84,7 @@ func (a *Arbiter) LastPackets(yield func(ID, moldcast.Instant) bool) {
 }
 
 // Reload closes the takes of a session, so that its next packet loads them again. While packets wait for a decision, it
-// does nothing and returns false. A forced decision would reject the first packets after a reset as stray ones.
+// does nothing and returns false. A forced decision would reject the first packets after a reset.
 func (a *Arbiter) Reload(id ID) bool {
 	if a.channel.Feed.Dated() {
 		id.Session = moldcast.Session{}
@@ -248,7 +248,7 @@ func (s *session) idle(t *merge.Take) bool {
 }
 
 // over reports whether no more live messages are expected for t. Either its end is confirmed, or no sender follows it and
-// it was only a few stray packets or has a successor.
+// it was only a few isolated packets or has a successor.
 func (s *session) over(t *merge.Take) bool {
 	return t.Ended || t.Followers() == 0 && (t.Packets < takes.ConfirmPackets || s.successor(t) != nil)
 }

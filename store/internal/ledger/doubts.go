@@ -175,11 +175,15 @@ func (ds Doubts) closestPair() (lower, upper int) {
 	type class struct {
 		isDiscontinuity bool
 		state           moldcast.DoubtState
+		strays          moldcast.DoubtReason // A later packet ends other losses, so these keep their own reason.
 	}
 	previous := map[class]int{} // the index of the latest doubt of each class
 	least := ^uint64(0)
 	for j, d := range ds {
-		c := class{d.IsDiscontinuity(), d.State}
+		c := class{isDiscontinuity: d.IsDiscontinuity(), state: d.State}
+		if d.ConcernsStrays() {
+			c.strays = d.Reason
+		}
 		if i, ok := previous[c]; ok {
 			if size := ds[i].Range.Span(d.Range).Len(); size < least {
 				lower, upper = i, j

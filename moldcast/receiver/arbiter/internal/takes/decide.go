@@ -238,9 +238,13 @@ func (r *Router) reject(snd *sender) {
 	}
 }
 
-// keepStray stores the messages of p beside the take t, unless an open take holds them. t may be nil only if p has none.
+// keepStray stores the messages of p beside the take t, unless an open take of the same day holds them. Two days may begin
+// alike. t may be nil only if p has no messages.
 func (r *Router) keepStray(t *merge.Take, p *merge.Packet) {
-	holdsIt := func(o *merge.Take) bool { return o.Holds(p) }
+	holdsIt := func(o *merge.Take) bool {
+		isOfSameDay := moldcast.SameDay(p.Stamp, o.LastStamp) || r.channel.Offline && o.TimeApart(p) < continuity.NewDay
+		return isOfSameDay && o.Holds(p)
+	}
 	if p.Kind == moldcast.Data && !slices.ContainsFunc(r.Takes, holdsIt) {
 		t.Refuse(p)
 	}

@@ -54,7 +54,7 @@ type evidence struct {
 	forced    bool // the decision cannot wait any longer
 	final     bool // the normal waiting time is over
 	unopposed bool // it is final, and the established stream has not continued
-	confirmed bool // it has enough packets in a row to be a stream, and not a few stray ones
+	confirmed bool // it has enough packets in a row to be a stream, and not a few isolated ones
 }
 
 // ifConfirmed returns d for a confirmed probation, and finally rejects an unconfirmed one.

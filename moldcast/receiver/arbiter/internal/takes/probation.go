@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// ConfirmPackets is how many packets in a row are a stream, and not a few stray ones.
+	// ConfirmPackets is how many packets in a row are a stream, and not a few isolated ones.
 	ConfirmPackets = 16
 
 	// maxEqual is the size in bytes up to which a probation that only repeats stored messages may extend its wait.
