@@ -115,7 +115,7 @@ func (d Doubt) Describe() string {
 	case d.Reason == Unexplained:
 		return d.String()
 	case d.Reason == Strays:
-		return fmt.Sprintf("strays that no take holds, the last one after message %d", d.Range.First-1)
+		return fmt.Sprintf("strays that no take holds; the last one arrived when the recording had reached message %d", d.Range.First-1)
 	}
 	return "loss of unknown size " + d.String()
 }

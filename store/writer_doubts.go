@@ -24,6 +24,7 @@ import (
 // AddDoubt records a doubt. It is open, or provisional while the receiver is still deciding it. It is stored before the
 // messages that are appended after it. A time of 0 means now. A loss of unknown size lies after the last known message, so it
 // needs no range. If it is open, it ends with a packet that has arrived after its time and shows the sender's highest number.
+// No packet ends a doubt about strays.
 func (r *Recording) AddDoubt(d moldcast.Doubt) {
 	if d.Time == 0 {
 		d.Time = r.writer.now()

@@ -46,8 +46,8 @@ func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 		group    string
 		datagram uint64
 	}{take: t, next: m.Next, stamp: m.Stamp, line: m.Line}
-	if m.Kind == moldcast.Stray { // Its copy on another line or in another file is the same stray.
-		return maphash.Bytes(controlSeed, m.Datagram) + uint64(m.Next)
+	if m.Kind == moldcast.Stray { // Its copy on another line or in another file is the same stray, but two days may begin alike.
+		return maphash.Bytes(controlSeed, m.Datagram) + uint64(m.Next) + uint64(m.Stamp/day)<<40
 	}
 	if len(m.Datagram) > 0 {
 		key.take, key.next = nil, 0

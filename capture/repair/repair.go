@@ -457,6 +457,9 @@ func (r *Report) HasWorked() bool { return r.hasWorked }
 // whatRemains returns an error unless the recording is sound.
 func (j *Job) whatRemains(r *Report) error {
 	advice := "name a supplier with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
+	if len(r.Doubts) > 0 && !slices.ContainsFunc(r.Doubts, func(d moldcast.Doubt) bool { return !d.ConcernsStrays() }) {
+		advice = "only a take with the same bytes explains strays; repair the date from a site that has that take, or use --accept --reason TEXT"
+	}
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
 		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, run `moldtape restore` for another file, or use --accept --reason TEXT"
 		if bucket.IsURL(j.oursDir) {

@@ -144,6 +144,7 @@ func partOf(redundant *listing.Recording, r moldcast.Range) *listing.Recording {
 	part.Extent = setOf(part.Held).Bounds()
 	origin, _, _ := strings.Cut(originOf(redundant), listing.PartMark) // A part of a part keeps the origin, whose copies are limited.
 	part.CopyOf = fmt.Sprint(origin, listing.PartMark, part.Extent.First)
+	part.Inherited = slices.DeleteFunc(slices.Clone(part.Inherited), moldcast.Doubt.ConcernsStrays) // The strays themselves move.
 	part.Site = store.ThisSite
 	part.Relayed = withoutUptimes(part.Witnesses()) // When a capture was running holds only for the whole take.
 	part.Witness = store.Witness{Site: store.ThisSite}

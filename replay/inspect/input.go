@@ -135,7 +135,7 @@ func (c *input) noteLimits() {
 		c.remarkf("packets without a sequence number are left out; `moldtape export` writes them to a pcap")
 	}
 	if info.Strays > 0 {
-		c.remarkf("messages that fit no take are left out; `moldtape cat --strays` prints them")
+		c.remarkf("messages that fit no take are left out; `moldtape cat RECORDING --strays` prints them")
 	}
 	if n := c.selector.Undecoded; n > 0 {
 		c.remarkf("messages in the range that are unknown or too short: %d", n)

@@ -143,7 +143,7 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
 	if s.Strays > 0 {
-		t.Rowf("strays", "%s that did not fit; `moldtape cat --strays` prints them", term.Count(s.Strays, "message"))
+		t.Rowf("strays", "%s that did not fit; `moldtape cat RECORDING --strays` prints them", term.Count(s.Strays, "message"))
 	}
 	if !e.cfg.InBucket() {
 		state += ", in the folder " + e.cfg.ArchiveName()

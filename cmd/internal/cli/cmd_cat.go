@@ -70,7 +70,7 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	}
 	c.Symbols = symbols
 	if c.Strays && (c.Follow || c.RangeFlags != RangeFlags{}) {
-		return usagef("--strays prints all strays of the recordings; want no --follow and no range with it")
+		return usagef("--strays prints all strays of the recordings, so it cannot be used with --follow or a range")
 	}
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
 	reading, stop := context.WithCancelCause(ctx)

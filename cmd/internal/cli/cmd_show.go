@@ -197,7 +197,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
 	}
 	if d.Strays > 0 {
-		t.Rowf("strays", "%s that did not fit; `moldtape cat --strays` prints them", term.Count(d.Strays, "message"))
+		t.Rowf("strays", "%s that did not fit; `moldtape cat RECORDING --strays` prints them", term.Count(d.Strays, "message"))
 	}
 	if d.IsRaw() { // A raw recording has no sequence numbers of the venue, so nothing can be retransmitted.
 		t.Row("note", explain.RawCaveat)

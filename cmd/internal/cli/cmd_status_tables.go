@@ -132,7 +132,7 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 	t.Flush()
 	for _, c := range channels {
 		if c.Strays > 0 {
-			term.Fprintf(w, "%s: %s since the start; `moldtape cat --strays` prints them\n", c.Channel, term.Count(c.Strays, "stray message"))
+			term.Fprintf(w, "%s: %s since the start; `moldtape cat RECORDING --strays` prints them\n", c.Channel, term.Count(c.Strays, "stray message"))
 		}
 	}
 }

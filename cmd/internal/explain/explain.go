@@ -37,7 +37,7 @@ const (
 	labelUnknownSender = "from an unknown sender"
 	labelOutage        = "an outage may hide messages"
 	labelLoss          = "loss of unknown size"
-	labelStrays        = "no take holds the strays, which `moldtape cat --strays` prints"
+	labelStrays        = "no take holds the strays, which `moldtape cat RECORDING --strays` prints"
 )
 
 // labels has the order in which the reasons are printed, the most important one first.

@@ -135,7 +135,7 @@ type Properties struct {
 	Retransmission string     `json:"retransmission"` // the venue's service and its window, for people
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
-	Lasts moldcast.Lasts `json:"session_lasts"` // how long the venue normally keeps one numbering
+	Lasts moldcast.Lasts `json:"default_session_lasts"` // how long the venue normally keeps one numbering
 
 	Spec string `json:"row,omitempty"` // the text of a FramingSpec, for a recording
 

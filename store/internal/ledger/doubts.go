@@ -41,6 +41,9 @@ func (ds Doubts) With(d moldcast.Doubt) Doubts {
 			return ds
 		}
 	}
+	if d.ConcernsStrays() && d.Time < ds[i].Time { // It concerns each date up to its time.
+		return ds
+	}
 	changed := slices.Clone(ds)
 	changed[i] = d
 	return changed.bounded()

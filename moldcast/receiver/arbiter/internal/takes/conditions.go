@@ -153,7 +153,9 @@ func (pr *probation) mayHideNewDay() bool {
 	// LongestAlike is how many messages may be equal at the start of each day.
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
-	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.mayBeOfOtherDay()
+	// An earlier file that ends below the take has no message that could seem equal, so its period decides.
+	isEarlierFile := pr.channel.Offline && pr.Packets[0].Stamp < t.History.From && pr.Next <= t.Lowest
+	return hasOnlyBeginning && addsMessages && hasRealTimes && !isEarlierFile && pr.mayBeOfOtherDay()
 }
 
 // mayOnlyBeginLike reports whether t is of another day, and pr has only messages with which each day may begin.
