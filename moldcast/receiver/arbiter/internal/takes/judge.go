@@ -87,7 +87,8 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 	// A rival just after the probation began may only have been reordered, so it does not count. pr.rivalAt is the time of the
 	// last one.
 	e.unopposed = e.final && pr.rivals == 0 && pr.rivalAt.Sub(pr.began) < continuity.ReorderWindow
-	e.confirmed = pr.streak >= ConfirmPackets || pr.streak >= 2 && e.unopposed
+	runsBeside := pr.different >= ConfirmPackets && e.final // Two senders use the name at the same time.
+	e.confirmed = pr.streak >= ConfirmPackets || pr.streak >= 2 && e.unopposed || runsBeside
 	return e
 }
 
