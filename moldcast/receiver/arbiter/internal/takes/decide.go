@@ -221,6 +221,7 @@ func (r *Router) endUnconfirmed(snd *sender) {
 func (r *Router) reject(snd *sender) {
 	pr := snd.probation
 	packets := r.endProbation(snd)
+	snd.rejected = pr
 	if pr.different > 0 && snd.BelongsTo(pr.target) && snd.Near(pr.Next, pr.target.Head, continuity.NearPackets) {
 		snd.Continuity.Suspect(moldcast.Conflict) // Its next packet may continue either stream.
 	}

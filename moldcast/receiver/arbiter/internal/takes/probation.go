@@ -87,6 +87,20 @@ func (pr *probation) noteRival() {
 	pr.rivalAt = pr.channel.Now
 }
 
+// continueRejected lets pr inherit the evidence of a probation that it exactly continues.
+// On a very quiet feed, each packet of a restart arrives after the previous probation was rejected.
+// The same holds for a slow test sender beside the venue.
+func (pr *probation) continueRejected(old *probation) {
+	continuesOld := old != nil && old.target == pr.target && old.Next == pr.First
+	// For the target's own address, the old evidence holds only if the target has been silent since.
+	if continuesOld && (pr.newAddress || pr.target.ActiveAt() <= old.began) {
+		pr.First = old.First
+		pr.consecutive = true
+		pr.streak = old.streak
+		pr.different = old.different
+	}
+}
+
 // compare compares the new packets of pr with its target. It returns false while
 // the disk is being read, unless the decision cannot wait.
 func (pr *probation) compare(force bool) bool {

@@ -74,6 +74,7 @@ type sender struct {
 	stamp      moldcast.Stamp // of its newest packet
 	repeatable moldcast.Seq   // the number of its newest packet, if the venue may use that once more
 	probation  *probation     // nil unless packets wait for a decision
+	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
 }
 
 // NewRouter returns a Router without takes. Call Begin before the first packet.
@@ -341,6 +342,7 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		if !pr.targetLive {
 			t.ConfirmEnd() // Nothing has contradicted an End of Session during the silence.
 		}
+		pr.continueRejected(snd.rejected)
 	}
 	// A heartbeat or end from a new address waits for the next packet of the established sender, which may be idle.
 	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data {
@@ -350,6 +352,7 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		r.announce(reset{target: pr.target, first: p.First, at: r.channel.Now})
 	}
 	snd.probation = pr
+	snd.rejected = nil
 	r.Probations++
 }
 
