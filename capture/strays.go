@@ -13,7 +13,7 @@ import (
 const (
 	straysEvery = 5 * time.Second // between two looks at the counters of the channels
 
-	// straysRounds is how many of those looks share one comparison, once the first ones have not found a take for all strays.
+	// After a new stray, each of the first straysRounds looks compares the strays. Later, only one in straysRounds does.
 	straysRounds = 6
 )
 

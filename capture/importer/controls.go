@@ -90,7 +90,7 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	})
 	hash := t.hash(m, t.View().Groups())
 	n := c.controls.counts[hash]
-	// Each file counts from 0. Packets without a datagram cannot be distinguished, so only one of them is stored, as of a stray.
+	// Each file counts from 0. Packets without a datagram cannot be distinguished, so only one of them is stored. The same holds for strays.
 	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 || m.Kind == moldcast.Stray {
 		n.file, n.seen = file, 0
 	}

@@ -38,7 +38,7 @@ type Facts struct {
 	// Period is that of its first packet. Older recordings lack it.
 	Period moldcast.Period `json:"period,omitzero"`
 
-	// StrayBytes counts the framed bytes of all strays that were ever kept. So a reader can tell whether it has found them all.
+	// StrayBytes counts the framed bytes of all strays that were ever kept. A reader that finds fewer knows that some are lost.
 	StrayBytes uint64 `json:"stray_bytes,omitempty"`
 
 	// CopyOf is set if a repair has created the recording. It names the original, also in a copy of a copy.

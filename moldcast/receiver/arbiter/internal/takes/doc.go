@@ -13,7 +13,7 @@
 //     days may begin alike.
 //  4. A confirmed probation begins a take if it has a reset or other bytes, or goes back to numbers that the take cannot hold.
 //     But a standby may repeat the newest 100 numbers with other bytes.
-//  5. If no message can be compared, a probe asks the sources of repairs whether one take holds both sides (probe.go).
+//  5. If no message can be compared, a probe requests both sides, to see whether a source has them in one take (probe.go).
 //  6. Without an answer, the period chooses: the session of another day or week begins a take. Any other probation continues
 //     the take, and package continuity records the doubt.
 //  7. A new address takes over if it continues the numbers, or the old one has stopped. Beside the old one, its messages get a
