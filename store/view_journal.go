@@ -199,11 +199,10 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 	if !ok {
 		return nil, ErrStale
 	}
-	pieces, err := r.journal.Pieces(e, nil)
+	pieces, err := r.readExtent(e, new(record.Scratch))
 	if err != nil {
 		return pieces, err
 	}
-	r.markDamaged(record.Unreadable(e.Seqs(), pieces))
 	// A long read (View.Scan, which sets Reuse) must not displace the cached blocks that answer requests. It needs the cache
 	// only for an extent with gaps, which it reads again after each gap.
 	isReadOnce := reader.Reuse && record.Consecutive(pieces) == len(pieces)
@@ -211,6 +210,15 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 		r.view.env.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
 	}
 	return pieces, nil
+}
+
+// readExtent adds the intact packets of an extent to s, and returns them. It turns the damaged messages into holes.
+func (r *run) readExtent(e record.Extent, s *record.Scratch) ([]moldcast.Piece, error) {
+	pieces, err := r.journal.AddPieces(e, s)
+	if err == nil {
+		r.markDamaged(record.Unreadable(e.Seqs(), pieces))
+	}
+	return pieces, err
 }
 
 func (r *run) extentCount() (n int) {
@@ -232,11 +240,11 @@ func (r *run) extents(yield func(record.Extent) bool) {
 func (r *run) each(ctx context.Context, visit func([]moldcast.Piece) error) error {
 	var s record.Scratch
 	for e := range r.extents {
-		pieces, err := r.journal.Pieces(e, &s)
+		s.Reset()
+		pieces, err := r.readExtent(e, &s)
 		if err != nil {
 			return err
 		}
-		r.markDamaged(record.Unreadable(e.Seqs(), pieces))
 		if err := visit(pieces); err != nil {
 			return err
 		}

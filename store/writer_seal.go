@@ -77,6 +77,7 @@ func (j *openJournal) seal(ctx context.Context, workers func() int, m *backgroun
 	if err := identity.CheckFormat(j.dir.disk); err != nil {
 		return err
 	}
+	planner, decoded := new(segment.Planner), new(record.Scratch)
 	for _, r := range j.runs {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -84,7 +85,8 @@ func (j *openJournal) seal(ctx context.Context, workers func() int, m *backgroun
 		if err := j.dir.checkSealRoom(r.file().Size); err != nil { // A segment is no larger than its part of the journal.
 			return err
 		}
-		if err := (runSeal{r, j.dir, workers}).seal(ctx, m); err != nil && failure == nil {
+		s := &runSeal{run: r, dir: j.dir, workers: workers, planner: planner, decoded: decoded}
+		if err := s.seal(ctx, m); err != nil && failure == nil {
 			failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
 		}
 	}
@@ -123,10 +125,29 @@ type runSeal struct {
 	*run
 	dir     *directory
 	workers func() int // returns the number of cores that may compress now
+
+	// All runs of a journal share these.
+	planner *segment.Planner
+	decoded *record.Scratch
+
+	whole [][]moldcast.Piece // all packets, if the sample for the plan has covered them; else nil
+}
+
+// each is run.each, but reads no file if the run is in memory. visit must not change the packets.
+func (r *runSeal) each(ctx context.Context, visit func([]moldcast.Piece) error) error {
+	if r.whole == nil {
+		return r.run.each(ctx, visit)
+	}
+	for _, pieces := range r.whole {
+		if err := visit(pieces); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 // seal makes sure that a durable segment has replaced the run.
-func (r runSeal) seal(ctx context.Context, m *background.Meter) error {
+func (r *runSeal) seal(ctx context.Context, m *background.Meter) error {
 	v, dir := r.view, r.dir.disk
 	name := v.ref.File(disk.SegmentName(r.journal.Number))
 	if err := v.readManifest(); err != nil {
@@ -168,7 +189,7 @@ func (r runSeal) seal(ctx context.Context, m *background.Meter) error {
 // protectUnlisted looks at a file that has the name of the new segment, although the manifest does not list it. That file may
 // be overwritten only if it is an earlier attempt with the same content. Any other is kept under another name: it may have
 // messages that were since damaged in the journal, or be of another journal that had this number before a restore.
-func (r runSeal) protectUnlisted(name string, s segment.Summary) error {
+func (r *runSeal) protectUnlisted(name string, s segment.Summary) error {
 	dir := r.dir.disk
 	if dir.Missing(name) {
 		return nil
@@ -187,7 +208,7 @@ func (r runSeal) protectUnlisted(name string, s segment.Summary) error {
 
 // checkSealed checks the segment of an earlier attempt, before its journal is
 // removed.
-func (r runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
+func (r *runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
 	dir := r.dir.disk
 	if !s.replaces(r.run) {
 		return fmt.Errorf("%s comes from another archive; %s", s.name, disk.RestoreAdvice)
@@ -204,16 +225,18 @@ func (r runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
 }
 
 // writeTable writes the messages, the control packets and the notes of the run into a new file, and returns its description.
-func (r runSeal) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
+func (r *runSeal) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
 	v, d := r.view, r.dir
 	if err := d.disk.Mkdir(v.ref.Dir()); err != nil {
 		return segment.Summary{}, err
 	}
-	// The plan says how to compress, and is learned from a sample of the packets.
-	plan, err := segment.Learn(ctx, r.journal.File, segment.Extents{All: r.extents, Count: r.extentCount()}, d.opts.BlockSize)
+	source := segment.Source{Extents: r.extents, Count: r.extentCount(), Read: r.readExtent}
+	encoding, whole, err := r.planner.Plan(ctx, source, d.opts.BlockSize)
 	if err != nil {
 		return segment.Summary{}, err
 	}
+	r.whole = whole
+	encoding.Workers = r.workers()
 	f, err := d.disk.Create(name)
 	if err != nil {
 		return segment.Summary{}, err
@@ -222,7 +245,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 		Recording: v.name, Number: r.journal.Number, Journal: r.journal.Magic, Magic: record.NewMagic(),
 		Sealed: d.opts.Clock().UTC(), Node: d.opts.Node,
 	}
-	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: d.opts.BlockSize, Workers: r.workers()})
+	w := segment.NewWriter(f, s, encoding)
 	defer func() {
 		closeErr := w.Close()
 		if err == nil {
@@ -254,18 +277,18 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 
 // firstCopies returns the packets that the traffic counts of the new segment include. It leaves out those that replace
 // damaged ones of an earlier segment, because the seal of that segment has counted them.
-func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
+func (r *runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
 	r.view.locked(func(st *viewState) { sealed = st.places })
 	// Near finds the earlier segments that may have a part of a range. Usually none reaches up to the first piece.
 	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
 		return pieces
 	}
-	return slices.DeleteFunc(pieces, func(p moldcast.Piece) bool { return len(sealed.Near(p.Range())) > 0 })
+	return slices.DeleteFunc(slices.Clone(pieces), func(p moldcast.Piece) bool { return len(sealed.Near(p.Range())) > 0 })
 }
 
 // compareTable reads a new segment and compares every packet with the journal.
-func (r runSeal) compareTable(ctx context.Context, name string, m record.Magic) error {
+func (r *runSeal) compareTable(ctx context.Context, name string, m record.Magic) error {
 	if r.dir.opts.Temporary { // The capture file still has the messages, and each reader verifies the checksums.
 		return nil
 	}
@@ -275,7 +298,7 @@ func (r runSeal) compareTable(ctx context.Context, name string, m record.Magic) 
 		return err
 	}
 	defer t.Close()
-	c, err := segment.NewComparer(t, r.workers())
+	c, err := segment.NewComparer(t, r.workers(), r.decoded)
 	if err != nil {
 		return err
 	}

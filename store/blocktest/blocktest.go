@@ -30,7 +30,7 @@ func blocksOf(t testing.TB, feed []moldcast.Piece) (blocks [][]moldcast.Piece, p
 	for i := range sample {
 		sample[i] = blocks[i*len(blocks)/len(sample)]
 	}
-	plan, err := block.Learn(sample, t.Context().Err)
+	plan, err := block.NewSample(sample).Learn(t.Context().Err)
 	if err != nil {
 		t.Fatal(err)
 	}

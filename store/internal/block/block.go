@@ -59,6 +59,12 @@ func (b *Builder) Sibling() *Builder {
 	return s
 }
 
+// SetPlan prepares an empty Builder for another segment of the same kind of feed.
+func (b *Builder) SetPlan(plan Plan) {
+	b.plan = plan
+	b.packets.clock = plan.clock
+}
+
 // Add copies a packet with at least one message into the block. Packets must be
 // added in sequence order. There may be gaps between them.
 func (b *Builder) Add(p *moldcast.Piece) {

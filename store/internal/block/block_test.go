@@ -91,7 +91,7 @@ func noise(random *rand.Rand, n int) []byte {
 }
 
 func builderFor(sample ...[]moldcast.Piece) *Builder {
-	return NewBuilder(must(Learn(sample, func() error { return nil })))
+	return NewBuilder(must(NewSample(sample).Learn(func() error { return nil })))
 }
 
 func encode(b *Builder, pieces []moldcast.Piece) []byte {
@@ -231,6 +231,23 @@ func TestColumnsAreSmallerThanRows(t *testing.T) {
 	}
 }
 
+func TestPlanIsBorrowedOnlyForTheSameKindOfFeed(t *testing.T) {
+	random := envtest.Rand(1, 4)
+	lender := must(NewSample([][]moldcast.Piece{market(random, 3000, 100)}).Learn(func() error { return nil }))
+	pieces := market(random, 2000, 30)
+	plan, ok := NewSample([][]moldcast.Piece{pieces}).Borrow(lender)
+	b := builderFor(pieces)
+	learned := roundTrip(t, b, pieces)
+	b.SetPlan(plan)
+	if borrowed := roundTrip(t, b, pieces); !ok || borrowed > learned*103/100 {
+		t.Errorf("a borrowed plan (%v) takes %d bytes, and a learned one %d", ok, borrowed, learned)
+	}
+	other := packetsOf(2000, 1, func(i int) []byte { return be.AppendUint64([]byte{'X'}, uint64(i)) })
+	if _, ok := NewSample([][]moldcast.Piece{other}).Borrow(lender); ok {
+		t.Error("another feed has borrowed the plan")
+	}
+}
+
 // Only the send time costs anything. Its noise is that of the arrival time and 7 bits more.
 func TestHeadersAreCheap(t *testing.T) {
 	random := envtest.Rand(1, 10)
@@ -266,9 +283,9 @@ func TestRowsAreTheFallback(t *testing.T) {
 func TestLearnCanBeInterrupted(t *testing.T) {
 	sample, stop := [][]moldcast.Piece{market(envtest.Rand(1, 9), 60, 5)}, errors.New("stop")
 	steps := 0
-	must(Learn(sample, func() error { steps++; return nil }))
+	must(NewSample(sample).Learn(func() error { steps++; return nil }))
 	for _, left := range []int{1, steps / 2, steps} {
-		_, err := Learn(sample, func() error {
+		_, err := NewSample(sample).Learn(func() error {
 			if left--; left == 0 {
 				return stop
 			}

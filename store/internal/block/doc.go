@@ -5,8 +5,8 @@
 // same offsets. So the bytes at one offset form a column of similar values. A
 // column often gets smaller if it stores differences to an earlier message, the
 // reference. For a timestamp, that is the previous message. For a price, it is the
-// last message with the same key (the instrument). [Learn] chooses the keys and
-// the references once for a segment, and a [Builder] applies that [Plan]. Messages
+// last message with the same key (the instrument). [Sample.Learn] chooses the keys and
+// the references from a sample, and a [Builder] applies that [Plan]. Messages
 // of rare shapes remain rows, which are compressed with zstd. If columns gain
 // nothing, the whole block is stored as rows. A message of CME is a whole packet, so it
 // is first cut into parts, which then take the place of the messages (parts.go).

@@ -19,7 +19,7 @@ import (
 //
 // The choices differ for each group: the messages of a shape whose key is new, known, or the same as before.
 
-// SampleBlocks is the number of blocks that make a good sample for [Learn].
+// SampleBlocks is the number of blocks that make a good [Sample].
 const SampleBlocks = 16
 
 // A shape gets columns if the average block has minMessages of it. The rules for
@@ -34,35 +34,66 @@ const (
 	maxSplit    = 16   // the farthest column that is tried for a split
 )
 
-// Learn returns a plan for packets that resemble a sample. Each element of the
-// sample is one block's worth of consecutive packets. They should come from all
-// parts of the segment, because a shape that the sample lacks is stored as rows.
-//
-// Learn takes under 0.1 s for a real feed, and much longer for a hostile one. It
-// calls interrupted between its steps, and returns its first error.
-func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
-	clock := findClock(sample)     // the timestamp within the messages, which predicts the times of the packets
-	parts := sampleOfParts(sample) // nil unless the feed is CME's, whose packets are cut into parts that act as messages
-	if parts != nil {
-		sample = parts
+// A Sample is the beginning of a plan: what is cheap to find out about some packets.
+type Sample struct {
+	packets, blocks [][]moldcast.Piece // They differ if the packets are cut into parts.
+	plan            Plan               // without a clock, keys and rules
+}
+
+// NewSample examines some packets. Each element is one block's worth of consecutive ones. They should come from all parts of the
+// segment, because a shape that the sample lacks is stored as rows.
+func NewSample(packets [][]moldcast.Piece) Sample {
+	s := Sample{packets: packets, blocks: packets}
+	if parts := sampleOfParts(packets); parts != nil { // The packets of CME are cut into parts, which act as messages.
+		s.blocks = parts
+		s.plan.inParts = true
 	}
-	shapes := frequentShapes(sample)
-	if len(shapes) > 0 {
-		blocks, s := buffersOf(sample), new(sorter)
-		if err := chooseKeys(shapes, blocks, s, interrupted); err != nil {
-			return Plan{}, err
-		}
-		if err := chooseRules(shapes, blocks, s, interrupted); err != nil {
-			return Plan{}, err
-		}
+	s.plan.shapes = frequentShapes(s.blocks)
+	return s
+}
+
+// Learn returns a plan for packets that resemble the sample. It takes under 0.1 s for a real feed, and much longer for a hostile
+// one. It calls interrupted between its steps, and returns its first error.
+func (s Sample) Learn(interrupted func() error) (Plan, error) {
+	s.plan.clock = findClock(s.packets)
+	if !s.plan.HasColumns() {
+		return s.plan, nil
 	}
-	return Plan{shapes: shapes, clock: clock, inParts: parts != nil}, nil
+	blocks, sorter := buffersOf(s.blocks), new(sorter)
+	if err := chooseKeys(s.plan.shapes, blocks, sorter, interrupted); err != nil {
+		return Plan{}, err
+	}
+	return s.plan, chooseRules(s.plan.shapes, blocks, sorter, interrupted)
+}
+
+// Borrow returns a plan with the clock, the keys and the rules of another one. It fails unless that is of the same kind of feed,
+// which shows in that it has each shape that is frequent in s.
+func (s Sample) Borrow(from Plan) (_ Plan, ok bool) {
+	if !s.plan.HasColumns() || from.inParts != s.plan.inParts {
+		return Plan{}, false
+	}
+	plan := s.plan
+	plan.clock = from.clock
+	plan.shapes = slices.Clone(plan.shapes)
+	for i, wanted := range plan.shapes {
+		at := slices.IndexFunc(from.shapes, func(p shapePlan) bool { return p.shape == wanted.shape })
+		if at < 0 {
+			return Plan{}, false
+		}
+		plan.shapes[i] = from.shapes[at]
+	}
+	return plan, true
 }
 
 // buffersOf joins the messages of each block of a sample.
 func buffersOf(sample [][]moldcast.Piece) []messageBuffer {
 	blocks := make([]messageBuffer, len(sample))
 	for b, packets := range sample {
+		size := 2 * padding
+		for i := range packets {
+			size += len(packets[i].Msgs.Framed())
+		}
+		blocks[b].buf = make([]byte, 0, size)
 		for i := range packets {
 			blocks[b].add(packets[i].Msgs)
 		}

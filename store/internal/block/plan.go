@@ -3,7 +3,7 @@ package block
 import "github.com/moldtape/moldtape/moldcast"
 
 // A Plan says how the messages of a feed are best predicted. A block stores only the differences to these predictions, so a
-// good plan makes it small, and a bad one is still correct. [Learn] makes one for each segment.
+// good plan makes it small, and a bad one is still correct. [Sample.Learn] makes one.
 //
 // For each frequent shape of message, the Plan names a key, and has a rule for each byte. Those bytes are stored in columns.
 // The messages of other shapes are stored whole, as rows. The zero Plan stores all messages as rows.
@@ -12,6 +12,9 @@ type Plan struct {
 	clock   clock // the timestamp within the messages, which predicts the times of the packets
 	inParts bool  // the messages are CME's packets, which are cut into parts; the shapes are those of the parts
 }
+
+// HasColumns reports whether any shape is stored in columns.
+func (p Plan) HasColumns() bool { return len(p.shapes) > 0 }
 
 const (
 	maxShapes = 48

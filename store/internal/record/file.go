@@ -79,13 +79,21 @@ func (r *File) read(e Extent, buf []byte) ([]byte, error) {
 }
 
 // Pieces returns the intact packets of an extent in sequence order. If s is not nil, they are valid only until its next use.
-func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
+func (r *File) Pieces(e Extent, s *Scratch) ([]moldcast.Piece, error) {
 	if s == nil {
 		s = new(Scratch)
 	}
-	s.bytes, err = r.read(e, s.bytes)
-	s.pieces = s.pieces[:0]
-	for _, rec := range All(s.bytes, r.Magic) {
+	s.Reset()
+	return r.AddPieces(e, s)
+}
+
+// AddPieces is like Pieces, but the packets of a journal stay valid, and in s.All, until s.Reset.
+func (r *File) AddPieces(e Extent, s *Scratch) ([]moldcast.Piece, error) {
+	s.bytes = slices.Grow(s.bytes, int(e.Size)) // If the bytes move, the earlier packets keep their old memory.
+	data, err := r.read(e, s.bytes[len(s.bytes):])
+	s.bytes = s.bytes[:len(s.bytes)+len(data)]
+	first := len(s.pieces)
+	for _, rec := range All(data, r.Magic) {
 		switch {
 		case rec.Kind == KindBlock && rec.Seqs() == e.Seqs(): // In a segment, an extent is one compressed block.
 			return rec.decodeBlock(&s.block), nil
@@ -93,7 +101,7 @@ func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
 			s.pieces = rec.appendPieces(s.pieces, e.Seqs())
 		}
 	}
-	return s.pieces, err
+	return s.pieces[first:], err
 }
 
 // ReadControls returns the intact control packets of an extent.
@@ -112,6 +120,21 @@ type Scratch struct {
 	bytes  []byte
 	pieces []moldcast.Piece
 	block  block.Buffer
+}
+
+// Reset ends the use of all that s holds.
+func (s *Scratch) Reset() {
+	s.bytes = s.bytes[:0]
+	s.pieces = s.pieces[:0]
+}
+
+// All returns the packets that AddPieces has read from a journal.
+func (s *Scratch) All() []moldcast.Piece { return s.pieces }
+
+// Reserve makes room for so many times what s holds, which spares the garbage of growing step by step.
+func (s *Scratch) Reserve(times int) {
+	s.bytes = slices.Grow(s.bytes, times*len(s.bytes))
+	s.pieces = slices.Grow(s.pieces, times*len(s.pieces))
 }
 
 // NewFile takes over f, whose records begin with m. The magic may be set later.

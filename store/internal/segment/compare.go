@@ -23,11 +23,12 @@ type Comparer struct {
 	extents  []record.Extent          // of the control packets that are not read yet
 }
 
-// NewComparer fails if the structure of the segment is damaged, which Open has noted in t.Fault.
-func NewComparer(t *Table, workers int) (*Comparer, error) {
+// NewComparer fails if the structure of the segment is damaged, which Open has noted in t.Fault. It decodes into memory, which
+// may be nil.
+func NewComparer(t *Table, workers int, memory *record.Scratch) (*Comparer, error) {
 	// The comparison should see the disk, not the page cache. This is only advice.
 	_ = t.Use(func(f vfs.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
-	return &Comparer{table: t, reader: Reader{Workers: workers, Reuse: true}, extents: t.ControlExtents}, t.Fault
+	return &Comparer{table: t, reader: Reader{Workers: workers, Reuse: true, first: memory}, extents: t.ControlExtents}, t.Fault
 }
 
 // Pieces fails unless these are the next packets of the segment.

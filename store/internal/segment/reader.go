@@ -15,6 +15,7 @@ type Reader struct {
 	Workers int  // how many cores may decode blocks; below 2, the caller decodes them itself
 	Reuse   bool // the caller needs a block only until it reads another
 
+	first   *record.Scratch // the memory for the first block, or nil
 	current decoded
 	ahead   ordered.Queue[decoded] // the blocks that follow current
 	planned moldcast.Seq           // the end of the last block in ahead
@@ -51,7 +52,8 @@ func (r *Reader) Borrowed() bool { return r.current.memory != nil }
 
 // restart abandons what was read ahead.
 func (r *Reader) restart(t *Table, e *record.Extent) {
-	r.current = decoded{table: t, extent: e}
+	r.current = decoded{table: t, extent: e, memory: r.first}
+	r.first = nil
 	r.ahead = ordered.Queue[decoded]{Workers: r.Workers}
 	r.planned = e.Next
 	r.depth = 0

@@ -161,7 +161,7 @@ func TestUnreachableSegmentIsNotDamaged(t *testing.T) {
 func compare(d disk.Dir, pieces []moldcast.Piece, controls []moldcast.ControlPacket) error {
 	table := Must(segment.Open(d.Opener(name), magic))
 	defer table.Close()
-	c, err := segment.NewComparer(table, 2)
+	c, err := segment.NewComparer(table, 2, nil)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func writeChangingFeed(workers int) disk.Dir {
 		}
 		pieces = append(pieces, moldcast.Piece{First: moldcast.Seq(1 + i), Msgs: msgs})
 	}
-	plan := Must(block.Learn([][]moldcast.Piece{pieces[:3000]}, func() error { return nil }))
+	plan := Must(block.NewSample([][]moldcast.Piece{pieces[:3000]}).Learn(func() error { return nil }))
 	d := NewDir()
 	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Magic: magic}, segment.Encoding{Plan: plan, BlockSize: 16 << 10, Workers: workers})
 	Check(w.AddPieces(pieces))

@@ -1,9 +1,7 @@
 package segment
 
 import (
-	"context"
 	"encoding/binary"
-	"iter"
 
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -36,6 +34,7 @@ type Writer struct {
 	current openBlock                // receives the next packets
 	full    ordered.Queue[openBlock] // are being compressed
 	spare   []*block.Builder         // of written blocks, for reuse
+	kept    *keptPlan
 }
 
 // An openBlock is not written yet.
@@ -49,6 +48,8 @@ type Encoding struct {
 	Plan      block.Plan
 	BlockSize int // uncompressed bytes
 	Workers   int // how many cores may compress blocks
+
+	kept *keptPlan // has the builders of an earlier segment, and gets them back; may be nil
 }
 
 // NewWriter begins a segment. The caller must call Close, which closes f.
@@ -61,7 +62,9 @@ func NewWriter(f vfs.File, s Summary, e Encoding) *Writer {
 		IndexBlockSize:     1 << 30, // Pebble never divides its index.
 	})
 	w := &Writer{out: out, Seal: Seal{s, traffic.NewCounts()}, blockSize: e.BlockSize}
-	w.current.builder = block.NewBuilder(e.Plan)
+	w.kept = e.kept
+	w.spare = e.kept.takeBuilders(e.Plan)
+	w.takeSpare()
 	w.full.Workers = e.Workers
 	return w
 }
@@ -107,10 +110,14 @@ func (w *Writer) nextBlock() error {
 	if len(w.spare) == 0 {
 		w.spare = append(w.spare, full.builder.Sibling())
 	}
+	w.takeSpare()
+	return nil
+}
+
+func (w *Writer) takeSpare() {
 	last := len(w.spare) - 1
 	w.current = openBlock{builder: w.spare[last]}
 	w.spare = w.spare[:last]
-	return nil
 }
 
 // finishBlocks writes all packets. No more may follow.
@@ -120,10 +127,16 @@ func (w *Writer) finishBlocks() error {
 			return err
 		}
 	}
-	if w.current.builder.Size() == 0 {
-		return nil
+	last := w.current
+	w.current = openBlock{}
+	switch {
+	case last.builder == nil: // An earlier call has written it.
+	case last.builder.Size() == 0:
+		w.spare = append(w.spare, last.builder)
+	default:
+		return w.writeBlock(last)
 	}
-	return w.writeBlock(w.current)
+	return nil
 }
 
 func (w *Writer) writeBlock(b openBlock) error {
@@ -170,6 +183,7 @@ func (w *Writer) AddSeal(n ledger.Notes) error {
 	if err := w.finishBlocks(); err != nil {
 		return err
 	}
+	w.kept.returnBuilders(w.spare)
 	rows, err := binary.Append(nil, be, w.rows)
 	if err != nil {
 		return err
@@ -187,43 +201,3 @@ func (w *Writer) AddSeal(n ledger.Notes) error {
 
 // Close syncs and closes the file.
 func (w *Writer) Close() error { return w.out.Close() }
-
-// Extents are the parts of a journal that hold the messages of one recording. Each extent is read at once.
-type Extents struct {
-	All   iter.Seq[record.Extent] // in order
-	Count int
-}
-
-// Learn makes the plan for compressing a recording, from a sample of its packets in a journal. The sample consists of
-// stretches of about blockSize bytes, which are spread evenly over the extents. They are spread by extents and not by
-// sequences, because those may jump.
-func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize int) (block.Plan, error) {
-	var sample [][]moldcast.Piece
-	var passed int // extents so far
-	var wanted int // bytes that the last stretch lacks
-	// A site with many channels has hundreds of small segments for each journal. To learn from all their blocks would take
-	// longer than to compress them.
-	const fewestStretches, extentsPerStretch = 5, 16
-	stretches := min(max(extents.Count/extentsPerStretch, fewestStretches), block.SampleBlocks)
-	for e := range extents.All {
-		if ctx.Err() != nil {
-			break
-		}
-		isDue := passed*stretches >= len(sample)*extents.Count // Stretch n begins after n/stretches of the extents.
-		if wanted <= 0 && isDue {
-			sample = append(sample, nil)
-			wanted = blockSize
-		}
-		passed++
-		if wanted <= 0 {
-			continue
-		}
-		pieces, err := journal.Pieces(e, nil)
-		if err != nil {
-			return block.Plan{}, err
-		}
-		sample[len(sample)-1] = append(sample[len(sample)-1], pieces...)
-		wanted -= int(e.Size)
-	}
-	return block.Learn(sample, ctx.Err)
-}

@@ -20,9 +20,11 @@ const MaxSeconds = 1 << 18
 type Growing struct {
 	mu        sync.Mutex
 	counts    Counts
-	packets   []moldcast.Piece // is reused by AddRecord, to avoid allocations
-	uncounted uint64           // messages that came after MaxSeconds different seconds
+	uncounted uint64 // messages that came after MaxSeconds different seconds
 }
+
+// parsed is the memory of AddRecord. All recordings share it, so that it stays in the processor's cache.
+var parsed = sync.Pool{New: func() any { return new([]moldcast.Piece) }}
 
 // AddRecord counts the packets or control packets of a record.
 func (g *Growing) AddRecord(rec record.Record) {
@@ -37,8 +39,10 @@ func (g *Growing) AddRecord(rec record.Record) {
 	case len(g.counts.Seconds) >= MaxSeconds:
 		g.uncounted += rec.Seqs().Len()
 	default:
-		g.packets = rec.AppendPackets(g.packets[:0])
-		g.counts.Add(g.packets)
+		packets := parsed.Get().(*[]moldcast.Piece)
+		*packets = rec.AppendPackets((*packets)[:0])
+		g.counts.Add(*packets)
+		parsed.Put(packets)
 	}
 }
 
