@@ -240,13 +240,24 @@ func (r *Ring) From(q Seq) Messages {
 // Compare counts the messages that the ring holds with the same bytes, and those
 // that it holds with other bytes. The messages begin at sequence first.
 func (r *Ring) Compare(first Seq, msgs Messages) (same, different int) {
+	var p Piece
+	var encoded []byte // the pieces that follow p in its run
 	for next := first + Seq(msgs.n); msgs.n > 0; {
-		held := r.From(next - Seq(msgs.n))
-		if bytes.HasPrefix(held.b, msgs.b) { // The usual case needs one comparison: all remaining messages are equal.
-			return same + msgs.n, different
+		q, at := next-Seq(msgs.n), p.Range().Next
+		if len(encoded) == 0 {
+			encoded, at = r.Find(q)
 		}
-		if held.n == 0 {
+		size := ParsePiece(&p, encoded, at)
+		if size == 0 {
 			msgs.Next() // The ring lacks this message, so it is skipped.
+			continue
+		}
+		encoded = encoded[size:]
+		_, held := p.Msgs.Split(int(q - at))
+		if bytes.HasPrefix(msgs.b, held.b) { // The usual case needs one comparison: the whole piece is equal.
+			same += held.n
+			msgs = Messages{msgs.b[len(held.b):], msgs.n - held.n}
+			continue
 		}
 		for held.n > 0 && msgs.n > 0 {
 			if bytes.Equal(held.Next(), msgs.Next()) {

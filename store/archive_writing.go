@@ -85,6 +85,10 @@ func (a *Archive) AwaitRoom(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// SyncSoon makes the writer sync what was appended so far, without waiting for Options.Sync. It returns at once. A capture calls
+// it after packets that have waited in a ring, because their time counts from their arrival.
+func (a *Archive) SyncSoon() { background.Signal(a.writer.syncWanted) }
+
 // IsCongested reports whether the lines should wait too, because only an eighth of the write buffer is free.
 // It is false for a full or failed disk, which makes no room.
 func (a *Archive) IsCongested() bool {

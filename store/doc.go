@@ -147,7 +147,7 @@
 // # The path of a message
 //
 //  1. Append copies it into the tail of its recording (writer_recording.go).
-//  2. The writer appends all tails to the journal within 10 to 50 ms, and syncs every
+//  2. The writer appends all tails to the journal within 50 ms, and syncs every
 //     Options.Sync. Then the durable watermark moves (writer_loop.go, writer_append.go).
 //  3. The sealer writes one segment for each recording of a finished journal. It reads the
 //     segment back, compares it with the journal, renames it, and adds it to the manifest

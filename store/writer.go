@@ -51,12 +51,14 @@ type writer struct {
 	progress     writeProgress
 	givingWay    sync.Map // the recordings that close when a capture wants them, each with its func() to notify
 
-	queued   chan struct{} // wakes an idle loop when a recording has joined the queue
-	urgent   chan struct{} // ends the loop's pause when many bytes wait
-	requests chan flushRequest
-	stopping chan struct{}  // makes the loop write the rest, and end
-	stopped  chan struct{}  // closed when the loop has ended
-	helpers  sync.WaitGroup // the goroutines besides the loop and the sealer
+	mayGiveWay chan struct{} // a recording has joined givingWay
+	queued     chan struct{} // wakes an idle loop when a recording has joined the queue
+	urgent     chan struct{} // ends the loop's pause when many bytes wait
+	syncWanted chan struct{} // see Archive.SyncSoon
+	requests   chan flushRequest
+	stopping   chan struct{}  // makes the loop write the rest, and end
+	stopped    chan struct{}  // closed when the loop has ended
+	helpers    sync.WaitGroup // the goroutines besides the loop and the sealer
 
 	mu        sync.Mutex
 	queue     []*Recording // those with something to write, each one once
@@ -70,8 +72,10 @@ func newWriter(d *directory, placeHolds func(channel string)) *writer {
 		dir:        d,
 		placeHolds: placeHolds,
 		gate:       journal.NewGate(d.opts.QueueBytes, d.opts.Batch, d.opts.Clock),
+		mayGiveWay: make(chan struct{}, 1),
 		queued:     make(chan struct{}, 1),
 		urgent:     make(chan struct{}, 1),
+		syncWanted: make(chan struct{}, 1),
 		requests:   make(chan flushRequest, sharedFlushes),
 		stopping:   make(chan struct{}),
 		stopped:    make(chan struct{}),
@@ -88,7 +92,7 @@ func (w *writer) start(root *disk.Anchor) {
 	w.checkSpace()
 	go newWriteLoop(w).run()
 	w.helpers.Go(w.logJournals)
-	w.helpers.Go(func() { w.repeat(giveWayEvery, w.giveWay) })
+	w.helpers.Go(w.giveWayWhileNeeded)
 	w.helpers.Go(func() { w.repeat(watchEvery, w.dir.makeRoom) })
 	w.helpers.Go(func() {
 		defer root.Close()

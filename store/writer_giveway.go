@@ -3,6 +3,7 @@ package store
 import (
 	"time"
 
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
@@ -26,17 +27,37 @@ func wantedName(ref Ref) string { return ref.Dir() + " (wanted)" }
 func (r *Recording) GiveWay(notify func()) {
 	r.update(func(*ledger.Ledger) bool { // This does nothing if r is closed already.
 		r.writer.givingWay.Store(r, notify)
+		background.Signal(r.writer.mayGiveWay)
 		return false // No stored fact has changed.
 	})
 }
 
-// giveWay closes the recordings that a capture wants. The writer, which serves all Recordings of this process, has those that
-// have called GiveWay in w.givingWay, each with its notify. Each closes on its own goroutine, so that they share one sync.
-func (w *writer) giveWay() {
+// giveWayWhileNeeded repeats giveWay, but only while a recording has called GiveWay. The wake-ups would otherwise cost a capture
+// a part of its CPU time.
+func (w *writer) giveWayWhileNeeded() {
+	for {
+		var again <-chan time.Time
+		if hasAny := w.giveWay(); hasAny {
+			again = time.After(giveWayEvery)
+		}
+		select {
+		case <-again:
+		case <-w.mayGiveWay:
+		case <-w.stopped:
+			return
+		}
+	}
+}
+
+// giveWay closes the recordings that a capture wants, and reports whether any has called GiveWay. Each closes on its own
+// goroutine, so that they share one sync.
+func (w *writer) giveWay() (hasAny bool) {
 	for key, notify := range w.givingWay.Range {
+		hasAny = true
 		if r := key.(*Recording); w.dir.disk.Claimed(wantedName(r.Ref())) {
 			notify.(func())()
 			go r.Close() // If the writer fails, Archive.Err reports that.
 		}
 	}
+	return hasAny
 }

@@ -15,10 +15,8 @@ import (
 const (
 	writeSize = 512 << 10 // from this number of waiting bytes, a write begins at once
 
-	// Each write has a record for each recording. So with more of them, the pause between two writes is longer.
-	minWritePause     = 10 * time.Millisecond
-	maxWritePause     = 50 * time.Millisecond
-	pausePerRecording = time.Millisecond
+	// Each write costs a wake-up, and a record for each recording. So a busy loop writes only when a sync is due, or after this.
+	maxWritePause = 50 * time.Millisecond
 
 	idleEvery = 100 * time.Millisecond // how often an idle loop wakes, and a write to a full disk is retried
 
@@ -40,10 +38,9 @@ type flushRequest struct {
 // A write or a sync for each packet would be far too slow, so the loop works in steps. With the default options:
 //
 //	0 ms    a packet wakes the idle loop, which writes it at once, and syncs if the last sync is 50 ms ago
-//	10 ms   it writes what has arrived meanwhile, as a few large records; likewise at 20, 30 and 40 ms
-//	50 ms   it syncs again (Options.Sync), and the durable watermarks move
+//	50 ms   it writes what has arrived meanwhile, syncs again (Options.Sync), and the durable watermarks move
 //
-// A flush, or 512 KiB of waiting bytes, ends a pause early. The journal is finished and passed to the sealer when it is large
+// A flush, Archive.SyncSoon or 512 KiB of waiting bytes, ends a pause early. The journal is finished and passed to the sealer when it is large
 // or old enough, when a session has ended, or when the disk has just become full.
 //
 // While the disk is full, no record can be written. The loop then keeps the slots (the headers of the journal) up to date,
@@ -61,6 +58,8 @@ type writeLoop struct {
 	endDue   time.Time      // when the end of a session finishes the journal, or zero
 	lastEnd  time.Time      // when the end of a session has last finished a journal
 	readings clockReadings
+
+	isSyncWanted bool // Archive.SyncSoon has caused this step.
 
 	batch   []*Recording    // the recordings that this step has taken from the queue
 	records []record.Record // what collect has returned for one of them
@@ -92,6 +91,8 @@ func (loop *writeLoop) repeatSteps() error {
 	for wake := loop.queued; ; {
 		select {
 		case <-wake:
+		case <-loop.syncWanted:
+			loop.isSyncWanted = true
 		case <-timer.C:
 		case request := <-loop.requests:
 			loop.flushes = append(loop.flushes, request)
@@ -108,9 +109,8 @@ func (loop *writeLoop) repeatSteps() error {
 		isBusy := loop.journal != nil && (loop.journal.file.Unsynced() || len(loop.batch) > 0)
 		if isBusy {
 			untilSync := loop.tuned.Load().Sync - time.Since(loop.synced)
-			pause := max(minWritePause, time.Duration(len(loop.batch))*pausePerRecording)
 			wake = loop.urgent
-			timer.Reset(min(pause, maxWritePause, untilSync))
+			timer.Reset(min(maxWritePause, untilSync))
 		} else {
 			wake = loop.queued
 			timer.Reset(idleEvery)
@@ -136,7 +136,7 @@ func (loop *writeLoop) step() error {
 		// There is nothing to sync.
 	case finish || loop.journalIsFull() || time.Since(j.began) >= loop.tuned.Load().SegmentTime:
 		err = loop.finishJournal()
-	case j.file.Unsynced() && (elapsed >= loop.tuned.Load().Sync || len(loop.flushes) > 0):
+	case j.file.Unsynced() && (elapsed >= loop.tuned.Load().Sync || len(loop.flushes) > 0 || loop.isSyncWanted):
 		err = loop.sync()
 	case j.file.SlotUnsynced() && elapsed >= max(loop.tuned.Load().Sync, idleEvery):
 		// Only the slot that was written after the last sync is left. That is less urgent than messages.
@@ -145,6 +145,7 @@ func (loop *writeLoop) step() error {
 	if err != nil {
 		return err
 	}
+	loop.isSyncWanted = false
 	loop.answerFlushes(nil)
 	return nil
 }

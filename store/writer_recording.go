@@ -164,7 +164,13 @@ func (r *Recording) View() *View { return r.view }
 // number. It never changes a stored message. After an error nothing was stored.
 // Errors: ErrBusy, ErrDiskFull, ErrClosed, or Archive.Err.
 func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
-	if p.First == 0 || p.Range().Next < p.First { // Sequences begin at 1, and must not wrap around.
+	return r.AppendBatch([]moldcast.Piece{p})
+}
+
+// AppendBatch is Append for one or more packets with consecutive numbers and the same flags. It may change them.
+func (r *Recording) AppendBatch(pieces []moldcast.Piece) (stored int, err error) {
+	all := moldcast.Range{First: pieces[0].First, Next: pieces[len(pieces)-1].Range().Next}
+	if all.First == 0 || all.Next < all.First { // Sequences begin at 1, and must not wrap around.
 		return 0, moldcast.ErrSeqOverflow
 	}
 	err = r.writer.gate.Admit()
@@ -173,48 +179,66 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		case r.closed:
 			err = ErrClosed
 		case err != nil:
-			r.refused.Include(ledger.TimedRangeOf(&p))
+			for i := range pieces {
+				r.refused.Include(ledger.TimedRangeOf(&pieces[i]))
+			}
 			r.recordRefusedIfDue(&st.ledger)
 		default:
-			stored = r.store(st, &p)
+			stored = r.store(st, pieces, all)
 		}
 	})
 	return stored, err
 }
 
-// store copies the new messages of p to the tail, and returns their number. It empties p.
-func (r *Recording) store(st *viewState, p *moldcast.Piece) (stored int) {
-	l := &st.ledger
+// store copies the new messages of some packets to the tail, and returns their number. all is the range of their messages.
+func (r *Recording) store(st *viewState, pieces []moldcast.Piece, all moldcast.Range) (stored int) {
+	l, last := &st.ledger, &pieces[len(pieces)-1]
 	r.recordRefused(l)
 	r.refusedAt = time.Time{} // The next refusal is recorded at once.
 	// A message beyond the head shows that the sender has not moved on to another recording after all.
-	if l.SupersededBy != "" && p.Range().Next > l.Head() {
+	if l.SupersededBy != "" && all.Next > l.Head() {
 		l.SupersededBy = ""
 		r.reviseFacts(l)
 	}
-	isOriginal := p.Flags&moldcast.Repaired == 0 // A repaired packet does not show where the sender is now.
-	if isOriginal && p.Range().Next >= l.HighWaterMark() {
-		r.noteHeadSeen(l, p.HostTime())
-		r.noteSkew(l, p.Skew)
+	isOriginal := last.Flags&moldcast.Repaired == 0 // A repaired packet does not show where the sender is now.
+	if isOriginal && all.Next >= l.HighWaterMark() {
+		r.noteHeadSeen(l, last.HostTime())
+		r.noteSkew(l, last.Skew)
 	}
-	for left := p.Msgs.Len(); left > 0; {
-		part, isStored := l.Covers(p.Range()) // the leading messages that are all stored already, or all new
-		count := int(part.Len())
-		if len(p.Msgs.Framed()) > maxPacket {
-			count = max(1, p.Msgs.Fit(count, maxPacket))
+	for !all.Empty() {
+		part, isStored := l.Covers(all) // the leading messages that are all stored already, or all new
+		all.First = part.Next
+		var added ledger.TimedRange
+		var size int64
+		for next := part.First; next < part.Next; {
+			packet := &pieces[0]
+			if count := packetLength(packet, part.Next); count < packet.Msgs.Len() {
+				packet = new(packet.Cut(count))
+			} else {
+				pieces = pieces[1:]
+			}
+			next = packet.Range().Next
+			if !isStored {
+				added.Include(ledger.TimedRangeOf(packet))
+				size += st.tail.Add(packet)
+			}
 		}
-		packet := p
-		if count < left {
-			packet = new(p.Cut(count))
-		}
-		left -= count
 		if !isStored {
-			l.AddHeld(ledger.TimedRangeOf(packet))
-			r.enqueue(st.tail.Add(packet))
-			stored += count
+			l.AddHeld(added)
+			r.enqueue(size)
+			stored += int(part.Len())
 		}
 	}
 	return stored
+}
+
+// packetLength returns how many leading messages of p lie below a number, and fit into one stored packet.
+func packetLength(p *moldcast.Piece, below moldcast.Seq) int {
+	count := int(min(below, p.Range().Next) - p.First)
+	if len(p.Msgs.Framed()) > maxPacket {
+		return max(1, p.Msgs.Fit(count, maxPacket))
+	}
+	return count
 }
 
 func (r *Recording) recordRefusedIfDue(l *ledger.Ledger) {

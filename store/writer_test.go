@@ -55,6 +55,19 @@ func TestChannelsShareOneSync(t *testing.T) {
 	})
 }
 
+func TestBatchStoresOnlyWhatIsNew(t *testing.T) {
+	write := func(r *store.Recording) {
+		Fill(r, 4, 6)
+		Fill(r, 8, 9)
+		batch := []moldcast.Piece{Packet(r.Ref(), 1, 3), Packet(r.Ref(), 3, 5), Packet(r.Ref(), 5, 11), Packet(r.Ref(), 11, 12)}
+		Equal(t, "new messages", Must(r.AppendBatch(batch)), 8)
+	}
+	InEachForm(t, write, func(t *testing.T, _ *store.Archive, v *store.View) {
+		Equal(t, "ranges", ReadAll(t, v).Len(), 1)
+		Equal(t, "messages", v.Info().Messages, 11)
+	})
+}
+
 func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
 	envtest.NotWithRace(t)
 	t.Parallel()

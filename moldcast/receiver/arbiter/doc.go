@@ -11,6 +11,8 @@
 //	continuity  What is not yet shown to be of one take?
 //	gap         When is a missing range requested, and from which source?
 //
+// A [Batcher] joins consecutive packets of a line, so that these rules run once for all of them.
+//
 // # Sessions
 //
 // A session is everything that arrives under one name and unit (one of the sequences of a feed). Its first packet opens it.

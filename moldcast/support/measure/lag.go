@@ -36,8 +36,9 @@ type leader struct {
 
 // leaders is a ring of the newest leaders, in the order of their sequences. Its length is a power of two.
 type leaders struct {
-	ring []leader
-	n    uint // counts all leaders ever pushed; the newest is at(n-1)
+	ring  []leader
+	n     uint // counts all leaders ever pushed; the newest is at(n-1)
+	found uint // the last result of find
 }
 
 func (l *leaders) at(i uint) *leader { return &l.ring[i&uint(len(l.ring)-1)] }
@@ -62,12 +63,18 @@ func (l *leaders) push(lead leader, closed moldcast.Seq) {
 // find returns the first leader that has reached next. The newest leader must have reached it. isSure is false if the
 // result is the oldest in a full ring, because an earlier one may have been overwritten.
 func (l *leaders) find(next moldcast.Seq) (lead *leader, isSure bool) {
+	// A line usually continues with the leader after its last one.
+	if guess := l.found + 1; l.n-guess-1 < uint(len(l.ring))-1 && l.at(guess).next >= next && l.at(guess-1).next < next {
+		l.found = guess
+		return l.at(guess), true
+	}
 	// Each leader adds at least one message, so the result is at most this many places before the newest.
 	behind := l.at(l.n-1).next - next
 	candidates := int(min(behind+1, moldcast.Seq(len(l.ring))))
 	// The search goes backwards from the newest leader, and counts those that have reached next.
 	reached := sort.Search(candidates, func(i int) bool { return l.at(l.n-1-uint(i)).next < next })
-	return l.at(l.n - uint(reached)), reached < maxLeaders
+	l.found = l.n - uint(reached)
+	return l.at(l.found), reached < maxLeaders
 }
 
 // add remembers a new leader. In millis, it only extends the newest entry if that is less than a millisecond away.

@@ -129,6 +129,9 @@ func (ls *Lines) open(at moldcast.Stamp, first moldcast.Seq) *openSecond {
 
 // find returns the number of the open second that has the message q, which some line must have reached.
 func (ls *Lines) find(q moldcast.Seq) (number uint, isOpen bool) {
+	if ls.closed < ls.opened && ls.second(ls.opened-1).First <= q { // the usual case
+		return ls.opened - 1, true
+	}
 	// newer counts the open seconds that begin after q.
 	newer := sort.Search(int(ls.opened-ls.closed), func(i int) bool { return ls.second(ls.opened-1-uint(i)).First <= q })
 	return ls.opened - 1 - uint(newer), uint(newer) < ls.opened-ls.closed

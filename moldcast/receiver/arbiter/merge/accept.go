@@ -24,6 +24,21 @@ import (
 // A Sender has its own position in the take. snd.high is one past its highest message, and snd.reached also counts its heartbeats.
 // snd.newest and snd.passed are the first numbers of its last packet and of the one before.
 
+// IsInStep reports whether the packets of a batch would all be treated alike, so that Accept may treat them as one. They must
+// all be new and continue the head, or all equal stored messages. No announcement may wait for a packet to contradict it.
+func (t *Take) IsInStep(p *Packet) bool {
+	_, takesBatches := t.Writer.(BatchWriter)
+	if !takesBatches || !t.HasMessages() || t.claim.by != nil || t.End != 0 {
+		return false
+	}
+	first := t.Number(p.First)
+	if first >= t.Head {
+		return first == t.Head && first == t.HighWaterMark
+	}
+	same, _ := t.Writer.CompareRecent(first, p.Msgs)
+	return same == p.Msgs.Len()
+}
+
 // Accept stores the new messages of a packet that the router has assigned to t. It returns false if the packet does not
 // continue the take, because it has no number or contradicts stored messages.
 func (t *Take) Accept(snd *Sender, p *Packet) bool {
@@ -33,8 +48,13 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	}
 	ch := t.channel
 	ch.File = p.File // An import reads this to learn from which file the stored packet is.
+	p.numberParts()
 	var same, different, stored int
-	if p.Kind == moldcast.Data && p.First < t.Head {
+	switch {
+	case p.Kind != moldcast.Data || p.First >= t.Head:
+	case p.Batch.Parts != nil: // IsInStep has compared them.
+		same = p.Msgs.Len()
+	default:
 		same, different = t.Writer.CompareRecent(p.First, p.Msgs)
 	}
 	if different > 0 {
@@ -44,8 +64,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	if !t.HasStarted() {
 		t.Start(p.First, p.Stamp) // The take was created without a numbered packet.
 	}
-	ch.Counters.Packets++
-	t.Packets++
+	packets := max(1, len(p.Batch.Parts))
+	ch.Counters.Packets += uint64(packets)
+	t.Packets += packets
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
 	t.noteTime(p)
@@ -113,7 +134,7 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 		if p.First < t.deletedBelow { // Nothing is left to compare these messages with.
 			t.Refuse(p)
 		}
-		stored = t.Store(p.Piece(), gap.Live)
+		stored = t.store(p.Piece(), p.Batch.Parts, gap.Live)
 	}
 	// Only a packet near or below a discontinuity can rule it out. Nearly all packets are above them, and skip the work.
 	if t.Discontinuities.Reaches(snd.Continuity.LowestNear(p.First)) {
@@ -218,7 +239,10 @@ func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 // Store appends the messages of p, updates what is missing, and returns the number of new messages. source is the index of
 // a source of repairs, or gap.Live. Messages that the writer refuses stay missing, so they are requested later. Store may
 // change p.
-func (t *Take) Store(p *moldcast.Piece, source int) int {
+func (t *Take) Store(p *moldcast.Piece, source int) int { return t.store(p, nil, source) }
+
+// store is Store for a piece that may be a batch of parts.
+func (t *Take) store(p *moldcast.Piece, parts []moldcast.Piece, source int) int {
 	c := t.channel.Counters
 	if p.First < t.Floor() {
 		unwanted := min(t.Floor()-p.First, moldcast.Seq(p.Msgs.Len()))
@@ -230,7 +254,7 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 	}
 	r, at := p.Range(), p.HostTime()
 	t.SkipTo(r.First, at)
-	stored, err := t.Writer.Append(*p)
+	stored, err := t.append(p, parts)
 	if err != nil {
 		c.QueueDropped += r.Len()
 		t.ExtendDown(r.First, r.First, at)
@@ -240,6 +264,13 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 	}
 	t.noteStored(p, stored, at, source)
 	return stored
+}
+
+func (t *Take) append(p *moldcast.Piece, parts []moldcast.Piece) (stored int, err error) {
+	if parts == nil {
+		return t.Writer.Append(*p)
+	}
+	return t.Writer.(BatchWriter).AppendBatch(parts)
 }
 
 // keepRefused keeps the highest packet that a full disk has refused, while the take has no message. The lines may

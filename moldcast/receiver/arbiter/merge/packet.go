@@ -12,7 +12,7 @@ import (
 
 // packetCost estimates the bytes of memory that a waiting packet needs beside its messages and its datagram, so
 // that a count of bytes also bounds many tiny packets.
-const packetCost = 272
+const packetCost = 304
 
 // Packet is a parsed datagram on its way through the arbiter, with the line, address and time of its arrival. Its bytes
 // belong to the caller, who reuses them. Whoever keeps a packet must Clone it.
@@ -28,10 +28,39 @@ type Packet struct {
 	Times  Times          // zero unless a network card or a switch timestamps the packets
 	Origin *Origin        // nil unless it is from a file
 
+	Batch Batch // zero unless several packets were joined; Stamp and Times are then those of the last one
+
 	QueuedAt moldcast.Instant // when it began to wait for the decision about its recording, or 0
 
 	File   int32 // the caller's number for the file that it is from
 	Proved bool  // While it waited for a decision, it was found to repeat a stored message.
+}
+
+// A Batch describes the consecutive packets of one sender that were joined into one Packet. Only a Take for which IsInStep
+// is true may get such a Packet, and nobody keeps it.
+type Batch struct {
+	Parts   []moldcast.Piece // one for each packet
+	Largest int              // the most messages in one of them
+}
+
+// numberParts gives the parts the numbers of p, which differ from those on the wire after a roll-over.
+func (p *Packet) numberParts() {
+	parts := p.Batch.Parts
+	if parts == nil || parts[0].First == p.First {
+		return
+	}
+	shift := p.First - parts[0].First
+	for i := range parts {
+		parts[i].First += shift
+	}
+}
+
+// Size returns the most messages that one datagram of p has had.
+func (p *Packet) Size() int {
+	if p.Batch.Parts != nil {
+		return p.Batch.Largest
+	}
+	return p.Msgs.Len()
 }
 
 // Times hold what a card's or switch's clock adds to Packet.Stamp. They are only stored. No decision of the arbiter
@@ -80,11 +109,12 @@ func (p *Packet) Timed() bool { return p.Origin != nil && !p.Origin.Untimed }
 // The compiler inlines this method and ForContinuity, so their results are neither allocated nor copied.
 func (p *Packet) Piece() *moldcast.Piece {
 	piece := new(moldcast.Piece)
-	p.copyTo(piece)
+	p.CopyTo(piece)
 	return piece
 }
 
-func (p *Packet) copyTo(piece *moldcast.Piece) {
+// CopyTo is Piece for a piece that exists and is zero.
+func (p *Packet) CopyTo(piece *moldcast.Piece) {
 	piece.First = p.First
 	piece.Msgs = p.Msgs
 	piece.Header = p.Header

@@ -248,7 +248,18 @@ func (t *Take) Stats() *measure.LineTotals {
 	return &measure.LineTotals{Lines: t.lineStats.Stats(), Repair: *t.Gaps.RepairTimes()}
 }
 
+// measure adds p to the statistics of its line. stored is the number of its new messages.
 func (t *Take) measure(p *Packet, stored int) {
+	if p.Batch.Parts == nil {
+		t.measurePiece(p.Line, &moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.storedTime(), Header: p.Header}, stored)
+	}
+	for i := range p.Batch.Parts {
+		part := &p.Batch.Parts[i]
+		t.measurePiece(p.Line, part, min(stored, part.Msgs.Len())) // All parts are new, or none.
+	}
+}
+
+func (t *Take) measurePiece(line int, p *moldcast.Piece, stored int) {
 	sent := feed.SendTime(t.channel.Feed.Name, p.Msgs, p.Header)
-	t.lineStats.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.storedTime(), Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
+	t.lineStats.Add(&measure.Arrival{Line: line, Range: p.Range(), Stamp: p.Time, Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
 }

@@ -75,6 +75,12 @@ type TakeWriter interface {
 	Close(t, next *Take)
 }
 
+// A BatchWriter is a TakeWriter that can store many packets at once. No other gets a Batch.
+type BatchWriter interface {
+	// AppendBatch is Append for consecutive pieces. After an error, none of them is stored. It may change them.
+	AppendBatch(pieces []moldcast.Piece) (stored int, err error)
+}
+
 // Match is the result of a comparison with stored messages. The values are ordered, so max combines the results of several
 // packets.
 type Match uint8

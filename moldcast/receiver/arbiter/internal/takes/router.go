@@ -118,6 +118,18 @@ func (r *Router) Finish() {
 	}
 }
 
+// IsInStep reports whether Route may treat a batch as one packet. That is so if it continues its sender exactly and at once, while
+// nothing waits for a decision.
+func (r *Router) IsInStep(p *merge.Packet) bool {
+	snd := r.findSender(p)
+	if r.Probations > 0 || snd == nil || snd.Take() == nil || snd.Previous().Take() != nil {
+		return false
+	}
+	t := snd.Take()
+	isPrompt := r.channel.Recent(snd.ActiveAt()) && time.Duration(p.Stamp-snd.stamp) <= r.channel.Heartbeat
+	return isPrompt && t.Number(p.First) == snd.High() && t.IsInStep(p)
+}
+
 // Route passes a packet to the take of its sender, or to a probation.
 func (r *Router) Route(p *merge.Packet) {
 	if r.channel.Feed.Counts == feed.CountsArrivals {
@@ -158,7 +170,7 @@ func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		r.channel.Counters.Packets++
 		return
 	}
-	snd.Continuity.NoteSize(p.Msgs.Len())
+	snd.Continuity.NoteSize(p.Size())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
 	if snd.Take() != nil && (!r.channel.Recent(snd.ActiveAt()) || r.channel.Paused(snd.stamp, p)) {
@@ -220,12 +232,19 @@ func (r *Router) targetOf(snd *sender, p *merge.Packet) *merge.Take {
 	return r.Nearest(p)
 }
 
-// senderOf finds or adds the sender of p. It returns nil if the table is full.
-func (r *Router) senderOf(p *merge.Packet) *sender {
+func (r *Router) findSender(p *merge.Packet) *sender {
 	for _, snd := range r.senders {
 		if snd.Line == p.Line && snd.Addr == p.Sender.Addr() {
 			return snd
 		}
+	}
+	return nil
+}
+
+// senderOf finds or adds the sender of p. It returns nil if the table is full.
+func (r *Router) senderOf(p *merge.Packet) *sender {
+	if snd := r.findSender(p); snd != nil {
+		return snd
 	}
 	if len(r.senders) >= r.channel.Limits.Senders {
 		return nil
