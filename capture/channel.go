@@ -35,18 +35,19 @@ const (
 )
 
 // A Channel captures one channel, which is one feed with all its lines (the venue's redundant copies, A and B). It connects a
-// receiver, whose arbiter decides what is new and what is missing, to the archive. Datagrams wait for it in a queue, the inbox.
+// receiver, whose arbiter decides what is new and what is missing, to the archive. It reads the datagrams from its inbox.
 // Each session is stored as a take, which is one recording. If the sender restarts its numbers, another take begins.
 //
-// A feed does not wait, so the goroutine of Run must keep reading whatever the disk does. It runs this loop:
+// A feed does not wait, and all channels of a node share one mcast.Loop. So a channel waits for nothing unless it has stepped
+// aside from that Loop. Each of its turns has these steps:
 //
 //	congested   If the archive has no room, the packets stay in the inbox and the kernel, which can hold far more.
 //	a batch     inbox ─► receiver ─► arbiter ─► recording.Append, which only copies into the archive's write buffer
 //	step        stores possible losses that a kill would otherwise hide (doubts.go), and decides whether to stop
 //	review      every 500 ms: finds problems (rules.go), samples the rates, and stores the statistics of the lines
 //
-// That goroutine owns all fields that are not atomic, so the path of a datagram needs no lock of the channel. Any goroutine
-// may call the other exported methods. Those that need this state pass a function to the loop with receiver.Do or
+// The turns own all fields that are not atomic, so the path of a datagram needs no lock of the channel. Any goroutine
+// may call the other exported methods. Those that need this state pass a function to a turn with receiver.Do or
 // receiver.Post.
 type Channel struct {
 	cfg        Config
@@ -122,6 +123,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	}
 	cfg.Receiver.Arbiter.PeriodAt = c.periodAt
 	cfg.Receiver.Congested = c.congested
+	cfg.Receiver.NeverWaits = true
 	cfg.Receiver.StepEvery = reviewEvery / 2
 	if cfg.RecordLines {
 		c.lineCopies = newSink(c, feed.Raw{}.Properties())

@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
 )
 
 // MaxLines is the largest number of lines in one channel.
@@ -100,7 +100,7 @@ type Config struct {
 	RX       mcast.Backend // sockets or a receive ring; a Node uses the value of the first channel for all
 	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 
-	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of a Node must have the same one.
+	// Delay is how long packets may accumulate in a receive ring; see DelayFor. All channels of a Node must have the same one.
 	Delay time.Duration
 
 	// FDStore, if set, passes the sockets to the next process, so that a restart loses no
@@ -108,15 +108,14 @@ type Config struct {
 	FDStore mcast.FDStore
 }
 
-// DelayFor returns Config.Delay for a process with so many channels, whose messages must be durable within sync. A delay saves
-// CPU time, because each wake-up then handles more packets. A few channels are cheap enough without one. The caller subtracts
-// the result from store.Options.Sync, so that the sum stays within the limit.
-func DelayFor(channels int, sync time.Duration) time.Duration {
-	const fewChannels, longestDelay = 8, 20 * time.Millisecond
-	if channels <= fewChannels {
+// DelayFor returns Config.Delay for a node whose messages must be durable within sync. Messages would only wait for the next sync
+// anyway, so the node reads its rings just before it, and needs one wake-up for both. A node that requests or answers gets no
+// delay, because somebody waits for it.
+func DelayFor(requestsOrAnswers bool, sync time.Duration) time.Duration {
+	if requestsOrAnswers {
 		return 0
 	}
-	return min(sync/5*2, longestDelay) // Most of the limit is left for the disk.
+	return min(sync, store.DefaultSync) / 10 * 9 // The rest is left for the work on the packets.
 }
 
 // ErrEndTimeout is wrapped by the error of a Run that Config.EndTimeout has ended.
@@ -134,8 +133,6 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		line.RingSize = c.RingSize
 		line.Log = c.Receiver.Log
 		line.FDStore = c.FDStore
-		line.Delay = c.Delay
-		line.Urgency = receiver.NewUrgency(cmp.Or[feed.Framing](c.Receiver.Framing, feed.MoldUDP64{}))
 		if c.FDStore != nil { // The kernel must buffer the packets of a whole restart.
 			line.RecvBuffer = max(socketBuffer, line.RingSize)
 		}

@@ -37,14 +37,13 @@ type drops struct {
 }
 
 // noteDrops stores what this host has dropped. Several lines may share a receive ring, and the kernel does not say which of them
-// has lost a datagram. So such a drop (SharedDropped) counts for each of them.
+// has lost a datagram. So such a drop counts for each of them.
 func (c *Channel) noteDrops(now moldcast.Instant) {
 	d := &c.drops
 	d.due = now.Add(dropsEvery)
 	var total uint64
 	for i := range c.cfg.Lines {
-		line := c.inbox.Line(i)
-		dropped := line.SharedDropped + line.QueueDropped
+		dropped := c.inbox.Dropped(i)
 		total += dropped
 		c.noteRawDrops(now, i, dropped)
 	}

@@ -26,7 +26,7 @@ import (
 // retryEvery is the pause before a job of a node tries again what has failed, such as a peer or a write to a full disk.
 const retryEvery = 10 * time.Second
 
-// A Node records many channels into one archive, each on its own goroutine. A channel or a line that fails does not stop the
+// A Node records many channels into one archive. A channel or a line that fails does not stop the
 // others, and neither does one that a reload adds, changes or removes.
 //
 // Call Open, Lock and Start in this order. After that, the Node is safe for concurrent use, but only one goroutine may call
@@ -155,9 +155,14 @@ func (n *Node) Start(ctx context.Context) {
 		n.Channels().awaitSlowLines()
 		n.stop()
 	})
+	n.setDelay(n.Channels()[0].cfg.Delay)
 	for _, c := range n.Channels() {
 		n.start(c)
 	}
+}
+
+func (n *Node) setDelay(longest time.Duration) {
+	n.hub.SetDelay(mcast.Delay{Longest: longest, Ended: n.archive.SyncSoon})
 }
 
 func (n *Node) start(c *Channel) {

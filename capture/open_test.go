@@ -210,9 +210,15 @@ func open(cfgs ...Config) (Channels, error) {
 	return n.Channels(), nil
 }
 
+// noLines stands in for the Hub of a channel that has its own sockets.
+type noLines struct{ mcast.Lines }
+
+func (noLines) SetDelay(mcast.Delay) {}
+
 // runAlone runs the Node of one channel.
 func runAlone(ctx context.Context, c *Channel, archive *store.Archive) error {
 	n := newNode(c.health.log.To, mcast.NewClock())
+	n.hub = noLines{}
 	n.archive = archive
 	n.use(Channels{c})
 	n.Start(ctx)

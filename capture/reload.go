@@ -34,7 +34,7 @@ func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 	if err != nil {
 		return nil, err
 	}
-	n.hub.SetDelay(cfgs[0].Delay)
+	n.setDelay(cfgs[0].Delay)
 	for i, c := range n.Channels() {
 		if calendar := cfgs[i].Calendar; !calendar.Equal(*c.calendar.Load()) {
 			c.calendar.Store(&calendar)

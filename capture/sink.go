@@ -38,13 +38,13 @@ const (
 // earlier process has stored. It calls Create to begin a take, which is one recording of the session; a sender that
 // restarts its numbers begins another.
 //
-// The arbiter runs on the channel's goroutine, which must keep reading packets. So loading, comparing with old messages and
+// The arbiter runs on the Loop that all channels share, which must keep reading packets. So loading, comparing with old messages and
 // closing happen in the background. The call returns "pending" meanwhile, and the arbiter repeats it:
 //
 //	arbiter       Load: pending    Load: pending    Load: the stored take
 //	background    reads the archive ............... wakes the channel
 //
-// Only Create waits for the disk, and so does everything once the channel stops.
+// Only Create waits for the disk, so it steps aside first. Once the channel stops, it has left the Loop, and everything may wait.
 type sink struct {
 	channel *Channel
 	feed    feed.Properties
@@ -134,6 +134,9 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 
 // loading reports whether a call of Load still waits for the disk.
 func (s *sink) loading() bool {
+	if len(s.loads) == 0 { // Even an empty map is slow to iterate over, and this runs for each batch.
+		return false
+	}
 	for _, result := range s.loads {
 		if len(result) == 0 {
 			return true
@@ -227,6 +230,7 @@ func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 // Create begins a new take of a session. cause says why an earlier take is not continued, or is empty.
 func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, _ := s.channelAndFeed(id.Unit)
+	s.channel.receiver.StepAside()
 	s.channel.isCreating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
 	s.channel.isCreating.Store(false)

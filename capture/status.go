@@ -304,7 +304,7 @@ func (s *SessionStatus) count() {
 	}
 }
 
-// status takes the snapshot. It must run on the goroutine of Run.
+// status takes the snapshot. It must run in a turn of the channel.
 func (c *Channel) status(measured *measure.LineTotals) Status {
 	now, arb := c.clock.Now(), c.receiver.Arbiter
 	st := Status{

@@ -1,6 +1,7 @@
 package receiver
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net/netip"
 	"syscall"
@@ -57,21 +58,67 @@ func (*discarder) Append(p moldcast.Piece) (int, error) {
 	return p.Msgs.Len(), nil
 }
 
+func (*discarder) AppendBatch(pieces []moldcast.Piece) (int, error) {
+	return int(pieces[len(pieces)-1].Range().Next - pieces[0].First), nil
+}
+
+// A waitingSink steps aside when it creates a recording, as a capture does. It keeps the bytes of the messages.
+type waitingSink struct {
+	discarder
+	wait   func()
+	stored []byte
+}
+
+func (s *waitingSink) Create(arbiter.ID, string) (merge.TakeWriter, error) {
+	s.wait()
+	return s, nil
+}
+
+func (s *waitingSink) Append(p moldcast.Piece) (int, error) {
+	s.stored = append(s.stored, p.Msgs.Framed()...)
+	return p.Msgs.Len(), nil
+}
+
+func TestPacketOutlastsItsRingWhileTheSinkWaits(t *testing.T) {
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	sink, copies := new(waitingSink), new(waitingSink)
+	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 1, LineCopies: copies}, inbox, sink))
+	d := mcast.Datagram{Data: packet('a', 1, 3), Src: venue}
+	sink.wait = func() {
+		r.StepAside()
+		clear(d.Data) // The kernel reuses the ring.
+	}
+	copies.wait = sink.wait
+	var batcher arbiter.Batcher
+	now, _ := r.work()
+	r.receive(now, &d, &batcher)
+	batcher.Flush(r.Arbiter, now)
+	sent := packet('a', 1, 3)
+	if !bytes.Equal(sink.stored, sent[moldcast.HeaderSize:]) || !bytes.Equal(copies.stored, moldcast.AppendMessage(nil, sent)) {
+		t.Errorf("sent %x\nstored %x\ncopied %x", sent, sink.stored, copies.stored)
+	}
+}
+
 func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
 	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 2}, inbox, new(discarder)))
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
+	var batcher arbiter.Batcher
 	twoLines := func() {
-		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
 		now, _ := r.work()
-		for d.Line = range 2 {
-			r.receive(now, &d)
+		for range 3 { // The last two form a batch.
+			binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
+			for d.Line = range 2 {
+				r.receive(now, &d, &batcher)
+			}
+			q += 40
 		}
-		r.receive(now, &garbage)
-		q += 40
+		r.receive(now, &garbage, &batcher)
+		batcher.Flush(r.Arbiter, now)
 	}
-	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || r.Counters().Messages != q-1 || r.Counters().Duplicates != q-1 {
+	if n := testing.AllocsPerRun(20_000, twoLines); n > 0 || r.Counters().Messages != q-1 || r.Counters().Duplicates != q-1 {
 		t.Errorf("%v allocations a packet; %+v", n, r.Counters())
 	}
 }
@@ -91,10 +138,12 @@ func TestRefusedDatagramsDoNotAllocate(t *testing.T) {
 	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 1}, inbox, new(fullDisk)))
 	d := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}
 	q := uint64(1)
+	var batcher arbiter.Batcher
 	receive := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
 		now, _ := r.work()
-		r.receive(now, &d)
+		r.receive(now, &d, &batcher)
+		batcher.Flush(r.Arbiter, now)
 		q += 40
 	}
 	if n := testing.AllocsPerRun(5000, receive); n > 0 || r.Counters().QueueDropped != q-1 {
@@ -114,6 +163,7 @@ func TestNoFeedAllocatesForADatagram(t *testing.T) {
 		encoder := must(feed.NewEncoder(moldcast.Feed{Name: name, Unit: 1}, moldcast.Session([]byte("0000000a  "))))
 		piece := moldcast.Piece{Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte(message)), 1)}
 		d := mcast.Datagram{Src: venue, Stamp: 1, Exact: 2}
+		var batcher arbiter.Batcher
 		twoLines := func() {
 			piece.First++
 			if d.Data = encoder.Append(d.Data[:0], &piece); name == "cme-mdp3" {
@@ -121,8 +171,9 @@ func TestNoFeedAllocatesForADatagram(t *testing.T) {
 			}
 			now, _ := r.work()
 			for d.Line = range 2 {
-				r.receive(now, &d)
+				r.receive(now, &d, &batcher)
 			}
+			batcher.Flush(r.Arbiter, now)
 		}
 		n := testing.AllocsPerRun(5000, twoLines)
 		if c, sent := r.Counters(), 2*uint64(piece.First); n > 0 || c.Messages+c.Duplicates != sent || r.LineCopies.Counters.Messages != sent {

@@ -1,6 +1,5 @@
-// Package receiver receives a feed and repairs its gaps. One goroutine passes the
-// datagrams of the lines (the feed's redundant multicast groups) to an arbiter, which merges them, and sends the arbiter's
-// requests to the sources of repairs. New messages go to the caller's sink. The inbox queues what the sockets have read.
+// Package receiver receives a feed and repairs its gaps. It passes the datagrams of the lines to an arbiter, which merges them,
+// and sends the arbiter's requests to the sources of repairs. New messages go to the caller's sink.
 //
 //	lines ───► inbox ───► framing ───► arbiter ───► sink
 //	             ▲                      ▲   │ requests
@@ -13,6 +12,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	batchSize      = 256                   // datagrams between two polls of the arbiter
+	batchSize      = 512                   // datagrams between two polls of the arbiter
 	congestedEvery = 32                    // datagrams between two calls of Config.Congested
 	congestedWait  = 10 * time.Millisecond // the pause after it has returned true
 
@@ -99,6 +99,10 @@ type Config struct {
 	// datagrams stay in the inbox, and a stop delays the handover of the sockets.
 	Congested func(now moldcast.Instant) bool
 
+	// NeverWaits lets the Loop of the inbox run the Receiver, which saves most of its CPU time. The sink and the step must then
+	// call Receiver.StepAside before they wait for anything.
+	NeverWaits bool
+
 	// StepEvery is the longest time between two steps of Run; default 50 ms, and at most 500 ms.
 	StepEvery time.Duration
 
@@ -133,8 +137,8 @@ func (c *Config) EnsureDefaults() {
 // A Receiver runs the path of a datagram for one channel. It reads batches from an inbox, parses them, offers them to the
 // arbiter, and sends the requests that the arbiter returns.
 //
-// The arbiter has no locks, so all of this happens on the goroutine of Run. Other goroutines may call only Do and Post,
-// which run a function there between two batches.
+// The arbiter has no locks, so one goroutine at a time does all of this: that of Run, or one of the inbox's Loop. Other
+// goroutines may call only Do and Post, which run a function there between two batches.
 //
 // The embedded Sources has the configuration (cfg), the inbox and the connections to the sources of repairs. Its Send sends
 // requests, its Receive takes a request server's answer, and its RunCalls runs the functions that other goroutines have queued.
@@ -154,6 +158,8 @@ type Receiver struct {
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
 	senders    []Senders // of each line
 	clocks     clocks
+	isOffering bool // An arbiter is handling packet or copied, whose bytes may lie in a receive ring.
+	isHeldUp   bool // Config.Congested has ended the last batch.
 	linesLeft  bool // Run is stopping, and handles only answers.
 }
 
@@ -190,14 +196,21 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	defer context.AfterFunc(ctx, r.inbox.Kick)()
 	stop := r.Start(r.Arbiter)
 	defer stop()
-	for err == nil && ctx.Err() == nil {
+	turn := func() (time.Duration, bool) {
 		now, idle := r.work()
 		socketErr := r.inbox.Err()
 		stepErr := step(now) // It runs even after a failure, because it completes the last batch.
 		err = cmp.Or(socketErr, stepErr)
-		if err == nil && idle > 0 {
-			// The wait ends when the arbiter has work, or at the next multiple of StepEvery.
-			r.inbox.Wait(min(idle, r.cfg.StepEvery-time.Duration(now)%r.cfg.StepEvery))
+		// The wait ends when the arbiter has work, or at the next multiple of StepEvery.
+		return min(idle, r.cfg.StepEvery-time.Duration(now)%r.cfg.StepEvery), err == nil && ctx.Err() == nil
+	}
+	switch {
+	case ctx.Err() != nil:
+	case r.cfg.NeverWaits:
+		r.inbox.Serve(turn)
+	default:
+		for idle, goesOn := turn(); goesOn; idle, goesOn = turn() {
+			r.wait(idle)
 		}
 	}
 	if err == ErrDone {
@@ -209,21 +222,45 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	return err
 }
 
-// work handles one batch. It returns how long the goroutine may then sleep.
+// wait waits for datagrams, unless the sink has no room for those that wait already.
+func (r *Receiver) wait(d time.Duration) {
+	if r.isHeldUp {
+		r.inbox.Pause(d)
+	} else {
+		r.inbox.Wait(d)
+	}
+}
+
+// StepAside must precede each wait of the sink or the step; see Config.NeverWaits.
+func (r *Receiver) StepAside() {
+	if r.isOffering { // The Loop is about to return the memory of the datagram to the kernel.
+		r.packet = r.packet.Clone()
+		r.copied = r.copied.Clone()
+	}
+	r.inbox.StepAside()
+}
+
+// batchers are shared by all receivers, so that their memory stays in the processor's cache.
+var batchers = sync.Pool{New: func() any { return new(arbiter.Batcher) }}
+
+// work handles one batch. It returns how long the receiver may then sleep.
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
 	n := 0
+	batcher := batchers.Get().(*arbiter.Batcher)
 	for ; n < batchSize; n++ {
-		if n%congestedEvery == 0 && r.cfg.Congested != nil && r.cfg.Congested(now) {
-			r.inbox.Pause(congestedWait)
+		r.isHeldUp = n%congestedEvery == 0 && r.cfg.Congested != nil && r.cfg.Congested(now)
+		if r.isHeldUp {
 			break
 		}
 		d := r.inbox.Pop()
 		if d == nil {
 			break
 		}
-		r.receive(now, d)
+		r.receive(now, d, batcher)
 	}
+	batcher.Flush(r.Arbiter, now)
+	batchers.Put(batcher)
 	r.RunCalls()
 	now = r.cfg.Clock.Now()
 	requests, next := r.Arbiter.Poll(now)
@@ -235,16 +272,20 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	if n == batchSize { // More datagrams may be waiting.
 		return now, 0
 	}
+	if r.isHeldUp {
+		next = min(next, now.Add(congestedWait))
+	}
 	return now, next.Sub(now)
 }
 
-func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
+func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram, batcher *arbiter.Batcher) {
 	p := &r.packet
 	p.Line = d.Line
 	p.Sender = d.Src
 	p.Stamp = d.Stamp
 	switch {
 	case d.Line == moldcast.AnswerLine:
+		batcher.Flush(r.Arbiter, now)
 		r.Receive(now, d)
 	case r.linesLeft: // Run is stopping, and drops the datagrams of the lines.
 	case d.Line < 0: // No line accepts its sender.
@@ -253,42 +294,52 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 		if r.hasClocks {
 			p.Times = r.clocks.times(now, d)
 		}
-		r.copyLine(now, d)
-		r.receiveOnLine(now, d)
+		r.receiveOnLine(now, d, batcher)
 	}
 }
 
-// copyLine keeps a datagram as it is, even if it is malformed.
-func (r *Receiver) copyLine(now moldcast.Instant, d *mcast.Datagram) {
-	p := &r.copied
-	if r.LineCopies == nil || (feed.Raw{}).Parse(d.Data, &p.Packet) != nil {
-		return
+// receiveOnLine parses a datagram for both arbiters before it offers it, because it is not valid after StepAside.
+func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram, batcher *arbiter.Batcher) {
+	isCopied := r.LineCopies != nil && r.parseCopy(d) // A malformed datagram is copied too.
+	err := r.cfg.Framing.Parse(d.Data, &r.packet.Packet)
+	r.isOffering = true
+	if isCopied {
+		r.LineCopies.Offer(now, &r.copied)
 	}
+	if err == nil {
+		r.offer(now, &r.packet, batcher)
+	} else {
+		r.Arbiter.Counters.Malformed++
+		r.malformed = err
+	}
+	r.isOffering = false
+}
+
+// parseCopy reads a datagram as one of a raw feed, and reports whether it is worth keeping.
+func (r *Receiver) parseCopy(d *mcast.Datagram) bool {
+	p := &r.copied
+	err := feed.Raw{}.Parse(d.Data, &p.Packet)
 	p.Unit = uint32(d.Line + 1)
 	p.Line = d.Line
 	p.Stamp = d.Stamp
 	p.Times = r.packet.Times
-	r.LineCopies.Offer(now, p)
+	return err == nil
 }
 
-func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
-	p := &r.packet
-	if err := r.cfg.Framing.Parse(d.Data, &p.Packet); err != nil {
-		r.Arbiter.Counters.Malformed++
-		r.malformed = err
-		return
-	}
+func (r *Receiver) offer(now moldcast.Instant, p *merge.Packet, batcher *arbiter.Batcher) {
 	if r.unitByLine {
-		p.Unit = uint32(d.Line + 1)
+		p.Unit = uint32(p.Line + 1)
 	}
-	r.lastPacket[d.Line] = now
+	r.lastPacket[p.Line] = now
 	p.Resent = p.Resent || p.Unavailable // A packet that declines a request is from a retransmission group too.
 	if r.Arbiter.Wants(p.Session) {
-		r.senders[d.Line].note(now, p)
+		r.senders[p.Line].note(now, p)
 	}
-	if r.cfg.OnPacket != nil {
-		r.cfg.OnPacket(now, p)
+	if r.cfg.OnPacket == nil {
+		batcher.Offer(r.Arbiter, now, p)
+		return
 	}
+	r.cfg.OnPacket(now, p) // It may look at the arbiter, which must therefore have got all earlier packets.
 	r.Arbiter.Offer(now, p)
 }
 
@@ -317,7 +368,7 @@ func (r *Receiver) finish(handOver bool) {
 	// This has no time limit, because the next process cannot receive what this one has read.
 	for handOver && !r.inbox.HandOver() {
 		_, idle := r.work()
-		r.inbox.Wait(min(idle, time.Millisecond))
+		r.wait(min(idle, time.Millisecond))
 	}
 	r.linesLeft = true
 	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
@@ -332,7 +383,7 @@ func (r *Receiver) workUntil(limit time.Duration, done func(now moldcast.Instant
 		if done(now) {
 			return
 		}
-		r.inbox.Wait(min(idle, time.Millisecond))
+		r.wait(min(idle, time.Millisecond))
 		spent += min(now.Sub(before), limit/10)
 		before = now
 	}

@@ -50,9 +50,6 @@ func runCapture(ctx context.Context, e *env) error {
 	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func(c *config.Config) bucket.Options {
 		o := c.StoreOptions()
-		// The key sync counts from the arrival of a packet. A packet may wait for Delay before it reaches the store, so the
-		// store gets only the rest of that time.
-		o.Sync -= c.Delay()
 		o.HostClock = c.Host.ClockState(e.log)
 		return e.storeOptionsOf(c, o)
 	})

@@ -119,9 +119,12 @@ func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 	return c.Defaults.Timestamps()
 }
 
-// Delay returns how long a received packet may wait before a capture processes it. That depends on the number of channels and
-// on the key sync.
-func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
+// delay returns how long a received packet may wait before a capture processes it.
+func (c *Config) delay() time.Duration {
+	requests := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.RequestServers)+len(ch.Recovery) > 0 })
+	answers := slices.ContainsFunc(append(c.ChannelServices(), c.Shared()), Services.HasAny)
+	return capture.DelayFor(requests || answers, c.Sync)
+}
 
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
@@ -129,11 +132,13 @@ func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error)
 	c.process.renew(c.highestRequestRate()) // It prepares what all channels share, such as the total rate of requests.
 	// host.usable(i) returns channel i without the parts that must be left out, and adds a fault for each to host.found.
 	host := &hostFaults{checker: checker{c}}
+	delay := c.delay()
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {
 			return nil, nil, err
 		}
+		cfg.Delay = delay
 		// The next three settings use the channel as it is configured, and not host.usable(i). A server that is left out must
 		// have the same effect as one that is down.
 		cfg.Receiver.Arbiter.From = channel.firstWanted()
@@ -151,7 +156,7 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 		Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
 		SessionLasts: moldcast.Lasts(channel.SessionLasts), Zone: c.Zone.Location(),
 		Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
-		UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Delay: c.Delay(),
+		UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout,
 	}
 	cfg.Receiver, err = c.receiver(&channel, channelPath(i, ""))
 	if err != nil {

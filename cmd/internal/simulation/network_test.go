@@ -111,19 +111,20 @@ func (m *machine) deliver(d mcast.Datagram) (isReceived bool) {
 // lines are the mcast.Lines of a process.
 type lines struct {
 	process *process
+	loop    *mcast.Loop
 	sockets map[*mcast.Inbox][]*socket
 }
 
 // NewLines implements mcast.Host.
 func (p *process) NewLines(mcast.Backend, bool) mcast.Lines {
-	return &lines{process: p, sockets: map[*mcast.Inbox][]*socket{}}
+	return &lines{process: p, loop: mcast.NewLoop(), sockets: map[*mcast.Inbox][]*socket{}}
 }
 
-func (l *lines) SetDelay(time.Duration) {}
+func (l *lines) SetDelay(mcast.Delay) {} // It concerns only receive rings.
 
 func (l *lines) Open(channels [][]mcast.ListenConfig, replaced []*mcast.Inbox) (inboxes []*mcast.Inbox, _ error) {
 	for _, configs := range channels {
-		inbox := mcast.NewInbox()
+		inbox := l.loop.NewInbox()
 		for number, c := range configs {
 			s := l.process.listen(c.Addr)
 			l.process.plant.locked(func() { s.isMuted = len(replaced) > 0 })

@@ -22,8 +22,8 @@ const (
 	UDPBackend
 
 	// RingBackend reads the groups of an interface from memory shared with the
-	// kernel. It uses far less CPU time and adds up to 2 ms of delay, or 4 ms after a
-	// silence. It needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface.
+	// kernel. It uses far less CPU time, and adds up to 2 ms of delay, or 4 ms after a
+	// silence, unless a Delay allows more. It needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface.
 	// Firewall rules and the reverse-path filter do not apply to it.
 	//
 	// Outside amd64, it adds another 8 ms, and needs at least 16 MiB for each second that it is not read.
@@ -46,13 +46,7 @@ func ParseBackend(s string) (Backend, error) {
 // ErrNoRing means that RingBackend was required but is not possible.
 var ErrNoRing = errors.New("no receive ring")
 
-const (
-	maxRingGroups = 64  // of one ring, whose packet filter lists them; the kernel limits the size of a filter
-	maxKeptRings  = 128 // the most rings of one interface that pass to the next process
-)
-
-// A path holds the settings that decide how the kernel delivers a line. Lines with the same path share a pump, the
-// goroutine that reads their sockets or rings.
+// A path holds the settings that decide how the kernel delivers a line. Lines with the same path share a pump.
 type path struct {
 	iface          string
 	suitsRing, tap bool

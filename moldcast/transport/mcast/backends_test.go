@@ -315,7 +315,7 @@ func TestPacketFilterFindsTheHeaderBehindTags(t *testing.T) {
 	defer in.Close()
 	port := in.LocalAddr().Port()
 	groups := []destination{{0x7f000002, uint32(port) ^ 1}, {0x7f000003, uint32(port) ^ 1}, {0x7f000003, uint32(port)}}
-	if err := attachFilter(in.fd, packetFilter(1, groups)); err != nil {
+	if err := attachFilter(in.fd, packetFilter(1, spansOf(groups, len(groups)))); err != nil {
 		t.Fatal(err)
 	}
 	for _, to := range []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"} {

@@ -14,7 +14,7 @@ import (
 // chooses the line of each datagram by its sender.
 //
 // A binding outlives its socket. If the socket cannot be opened, the binding keeps the error, and the Hub tries again. If
-// the pump (the goroutine that reads the interface) uses a receive ring, the socket mainly holds the group's membership,
+// the pump uses a receive ring, the socket mainly holds the group's membership,
 // and the ring delivers the datagrams.
 //
 // A tap is a passive line, which reads a ring and has no socket. An FDStore holds sockets open from one process to the next.

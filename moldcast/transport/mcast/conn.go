@@ -27,6 +27,7 @@ type Conn struct {
 
 	local       netip.AddrPort
 	senders     []netip.Addr // of a source-specific join
+	peer        netip.Addr   // see admitOwnPackets
 	kept        bool         // an FDStore owns fd and passes it to the next process, so Close leaves it open
 	recvBuffer  int
 	maxDatagram int
@@ -88,9 +89,7 @@ func (c *ListenConfig) setOptions(s *Conn) error {
 		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1))
 	}
 	if c.ring {
-		// A receive ring (memory shared with the kernel) delivers the datagrams. The socket holds the membership, and
-		// accepts only what this host sends itself, which a ring does not see.
-		err = errors.Join(err, attachFilter(s.fd, ownPacketsFilter))
+		err = errors.Join(err, attachFilter(s.fd, ownPacketsFilter)) // A receive ring delivers all other datagrams.
 	} else if s.recvBuffer < c.RecvBuffer {
 		limit := max(AdvisedRmemMax, c.RecvBuffer/2) // The kernel grants twice its limit.
 		c.Log.Warn("receive buffer is smaller than requested: the kernel may drop bursts", "addr", c.Addr,
@@ -118,15 +117,11 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if !c.Addr.Addr().IsMulticast() {
 		return c.setUpUnicast(s, ifi)
 	}
-	// A group may have several receivers.
-	if err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
-		return err
-	}
 	// The socket ignores the joins of other sockets.
 	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0); err != nil {
 		return err
 	}
-	if err := s.bind(c.Addr); err != nil {
+	if err := s.bindShared(c.Addr); err != nil {
 		return err
 	}
 	if c.ring {
@@ -168,6 +163,21 @@ func (s *Conn) bind(a netip.AddrPort) error {
 		return fmt.Errorf("binding %v: %w", a, os.NewSyscallError("bind", err))
 	}
 	return s.updateLocal()
+}
+
+// bindShared binds a group, which may have several receivers. A free port is chosen before it may be shared, because the kernel
+// could otherwise choose one that another receiver of the group has.
+func (s *Conn) bindShared(group netip.AddrPort) error {
+	if group.Port() == 0 {
+		if err := s.bind(group); err != nil {
+			return err
+		}
+	}
+	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
+	if err != nil || group.Port() == 0 {
+		return err
+	}
+	return s.bind(group)
 }
 
 func (s *Conn) updateLocal() error {

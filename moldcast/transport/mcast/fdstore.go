@@ -24,10 +24,6 @@ import (
 //
 // The two processes share nothing but the descriptors and their names. So a name contains a digest of the settings that an
 // open socket cannot change, and other state travels in the socket or the ring itself.
-//
-// A receive ring is memory into which the kernel writes the packets of several groups, block by block. A binding is one
-// address with its socket, and a pump is the goroutine that reads all bindings of an interface. A tap only listens to a
-// promiscuous interface, so it has a ring and no socket.
 
 // KeptRingSize is a RingSize that bridges a restart. The kernel may drop single packets
 // once three quarters of a ring are full. So this size lasts 1.5 seconds at 1 Gbit/s.
@@ -102,50 +98,6 @@ func (c *ListenConfig) ringName(number int) string {
 	return fmt.Sprintf("ring-%d-%s", number, digest(fixed...))
 }
 
-// assignRings divides new bindings among the rings. An adopted group stays in its ring, which holds its backlog.
-// A ring that has lost all its groups stays open for later ones.
-func (p *pump) assignRings(bindings []*binding, inherited inheritance) {
-	c := &p.config
-	// There is at least one ring, and one for each that the previous process has left.
-	for len(p.rings) == 0 || inherited.has(c.ringName(len(p.rings))) {
-		p.rings = append(p.rings, newReceiveRing(c))
-	}
-	var added []*binding
-	for _, b := range bindings {
-		if c.Tap { // A second ring would decode each frame again.
-			p.rings[0].add(b)
-		} else if number := b.conn.ringNumber(); number < uint(len(p.rings)) { // The socket is adopted.
-			p.rings[number].add(b)
-		} else {
-			added = append(added, b)
-		}
-	}
-	for _, b := range added {
-		number := slices.IndexFunc(p.rings, func(r *receiveRing) bool { return len(r.bindings) < maxRingGroups })
-		if number < 0 {
-			number = len(p.rings)
-			p.rings = append(p.rings, newReceiveRing(c))
-		}
-		p.rings[number].add(b)
-		b.conn.setRingNumber(number)
-	}
-}
-
-// firstRingTTL stands for ring 0. The socket of a group never sends, so its TTL can carry the number
-// of its ring to the next process. The TTL of a new socket is 1.
-const firstRingTTL = 2
-
-func (s *Conn) setRingNumber(n int) {
-	_ = setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, firstRingTTL+n) // Each number below maxKeptRings gives a valid TTL.
-}
-
-// ringNumber returns what setRingNumber has stored. For a new socket, the result wraps around and exceeds every ring's
-// number.
-func (s *Conn) ringNumber() uint {
-	ttl, _ := unix.GetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL)
-	return uint(ttl - firstRingTTL)
-}
-
 func digest(values ...any) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendln(nil, values...)))
 }
@@ -178,6 +130,7 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	// if this process uses a ring too, because even a moment without it would deliver datagrams twice.
 	if !c.ring {
 		_ = setOption(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // It fails if there is none.
+		s.admitAll()
 	}
 	if err := c.setUpAdopted(s); err != nil {
 		s.Close()
@@ -225,19 +178,21 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	if err := r.mapBlocks(); err != nil {
 		return err
 	}
-	// The kernel numbers each block when it begins to fill it, and readBlock clears the number. So reading continues at the
+	// The kernel numbers each block when it begins to fill it, and release clears the number. So reading continues at the
 	// block with the lowest number other than 0.
 	oldest := uint64(math.MaxUint64)
 	for i := range r.blocks() {
 		header, _ := r.block(i)
 		if number := atomic.LoadUint64(&header.Seq_num); number != 0 && number < oldest {
-			oldest, r.next = number, i
+			oldest = number
+			r.next = i
+			r.released = i
 		}
 	}
 	if oldest == math.MaxUint64 {
 		return errors.New("none of its blocks is in use")
 	}
-	return attachFilter(r.fd, r.filter(ifi))
+	return r.setFilter(ifi)
 }
 
 // HandOver leaves all further datagrams of the lines in the kernel, for the next process. Inboxes share sockets and rings,

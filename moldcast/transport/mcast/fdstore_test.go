@@ -217,7 +217,7 @@ func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
 func TestNoChangeOfOtherLinesCostsALineItsBacklog(t *testing.T) {
 	envtest.LongOnly(t)
 	onBothBackends(t, func(t *testing.T, backend Backend) {
-		const groups = 2*maxRingGroups + 10
+		const groups = 2*groupsOfUnit + 10
 		k, random := newFDStore(t), envtest.Rand(1, 2)
 		var lines []ListenConfig
 		var streams []*numberedStream

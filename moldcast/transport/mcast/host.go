@@ -38,8 +38,8 @@ type Lines interface {
 	// Remove ends the delivery to some inboxes. Their receivers can still read what has arrived before.
 	Remove([]*Inbox)
 
-	// SetDelay sets how long a datagram that is not urgent may wait before it wakes its receiver. Fewer wake-ups save CPU time.
-	SetDelay(time.Duration)
+	// SetDelay sets how long datagrams may accumulate in a receive ring. Fewer wake-ups save CPU time.
+	SetDelay(Delay)
 }
 
 // System is the Host on which this process runs.

@@ -13,13 +13,11 @@ import (
 // A Hub owns the sockets and receive rings of one process. Many channels may use the same interface, and a goroutine or a
 // ring for each of them would be wasteful. So the Hub shares them:
 //
-//	Hub ─▶ pump (one goroutine for an interface) ─▶ binding (one address) ─▶ line ─▶ Inbox (one channel)
+//	Hub ─▶ pump (one interface) ─▶ binding (one address) ─▶ line ─▶ Inbox (one channel)
 //
-// A line is one copy of a channel's feed, such as A or B. Inboxes can be added and removed while the others receive, as a
+// One Loop reads all pumps, and serves all inboxes. Inboxes can be added and removed while the others receive, as a
 // reload does. A line that cannot be opened is tried again every second. A Hub needs no Close, because each socket closes
 // with its last inbox.
-//
-// A receive ring is memory into which the kernel writes packets. An FDStore holds sockets and rings open during a restart.
 type Hub struct {
 	Backend Backend
 
@@ -30,6 +28,7 @@ type Hub struct {
 	// mu is held while anything is opened or closed. It is taken before the mutex of a pump. The
 	// lists of bindings and lines change only under both, so either one suffices to read them.
 	mu                sync.Mutex
+	loop              *Loop
 	pumps             []*pump
 	memory            *pool       // shared by the queues of all lines
 	store             FDStore     // may be nil
@@ -74,7 +73,7 @@ func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, erro
 	}
 	inboxes := make([]*Inbox, len(channels))
 	for i, lines := range channels {
-		inboxes[i] = newInbox(h.memory)
+		inboxes[i] = newInbox(h.loop, h.memory)
 		for number, c := range lines {
 			if c.Name == "" {
 				c.Name = moldcast.LineName(number)
@@ -100,6 +99,7 @@ func (h *Hub) setUp(lines []ListenConfig) {
 		size = max(size, KeptRingSize)
 	}
 	h.memory = newPool(2 * size)
+	h.loop = NewLoop()
 }
 
 // Remove ends the delivery to some inboxes, and frees the sockets that no other line needs, also in
@@ -114,14 +114,8 @@ func (h *Hub) Remove(inboxes []*Inbox) {
 	h.connect()
 }
 
-// SetDelay changes ListenConfig.Delay of all lines.
-func (h *Hub) SetDelay(delay time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, p := range h.pumps {
-		p.locked(func() { p.waker.delay = delay })
-	}
-}
+// SetDelay calls Loop.SetDelay. It must follow the first Open.
+func (h *Hub) SetDelay(delay Delay) { h.loop.SetDelay(delay) }
 
 func linesOf(inboxes []*Inbox) (lines []*line) {
 	for _, in := range inboxes {

@@ -33,7 +33,7 @@ func TestEachDatagramArrivesOnceWhileLinesChange(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
 		h, k, rng := &Hub{Backend: backend}, newFDStore(t), envtest.Rand(1, 2)
 		var all []*changingLine
-		for i := range 3 * maxRingGroups {
+		for i := range 3 * groupsOfUnit {
 			l := &changingLine{config: k.line(i / 2)}
 			sender := netip.AddrFrom4([4]byte{127, 0, 0, byte(2 + i%2)})
 			if i%4 != 0 {
@@ -60,7 +60,7 @@ func TestEachDatagramArrivesOnceWhileLinesChange(t *testing.T) {
 			groups[l.config.Addr] = true
 			channels = append(channels, []ListenConfig{l.config})
 		}
-		for n := range 3 * maxRingGroups / 2 {
+		for n := range 3 * groupsOfUnit / 2 {
 			if group := k.line(n).Addr; JoinedHere("lo", group.Addr()) != groups[group] {
 				t.Errorf("%v is in use: %v, but its membership says otherwise", group, groups[group])
 			}

@@ -2,66 +2,46 @@ package mcast
 
 import (
 	"errors"
-	"fmt"
-	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
-// An Inbox lets one receiver goroutine read all lines of its channel as one stream, in order of arrival. A line is one copy
-// of the feed, such as A or B. Each line has its own queue, which another goroutine fills: a pump for the lines of a Hub,
-// or one that Attach starts. Pop merges the queues by the kernel's timestamps, and does not allocate.
+// An Inbox lets one receiver read all lines of its channel as one stream, in order of arrival. Pop merges the lines by the
+// kernel's timestamps, and does not allocate.
 //
-// A Hub shares sockets and receive rings (memory into which the kernel writes packets) among channels, and a pump is its
-// goroutine that reads them. Whoever fills a queue first pushes a batch of datagrams, and then publishes it to the receiver.
+// A receiver that never waits lets the Loop run it (Serve), and reads its datagrams in place. Any other has a goroutine of its
+// own, which calls Wait and Pop. It reads copies, which wait in a bounded queue for each line.
 //
-// Only the receiver may call Pop, Wait, Pause, Idle and Close. Any goroutine may call the other methods once the last
-// Attach has returned.
+// Only the receiver may call Pop, Wait, Pause, Idle, Serve, StepAside and Close. Any goroutine may call the other methods
+// once the last Attach has returned.
 type Inbox struct {
-	pool  *pool
-	lines []*line
+	// These belong to the receiver.
+	lines   []*line
+	worker  *worker  // runs the current turn; nil outside a turn, and after StepAside
+	popped  uint64   // counts the datagrams
+	current Datagram // the result of Pop
+	turn    Turn
 
-	wake       chan struct{} // ends a wait; it has capacity 1
-	kicked     atomic.Bool
+	// These belong to the Loop.
+	due              time.Time
+	isReady, isTimed bool // it is in the Loop's list of that name
+
+	isServed   atomic.Bool   // The Loop runs the receiver, and no turn has stepped aside.
+	isWoken    atomic.Bool   // it is in Loop.woken
 	keepAlives atomic.Uint64 // counts the calls of KeepAlive
 	err        atomic.Pointer[error]
 
-	timer   *time.Timer
-	current Datagram // the result of Pop
-	closed  bool
-}
-
-// line is one input of an Inbox.
-type line struct {
-	*queue
-	inbox *Inbox
-
-	// The mutex of its pump guards these.
-	isTouched, isUrgent, isDelayed bool      // has unpublished datagrams; must wake its receiver now; will wake it later
-	wantsHandOver, closed          bool      // set by Inbox.HandOver and Inbox.Close
-	keepAlives                     uint64    // the value of Inbox.keepAlives that the pump saw last
-	aliveAt                        time.Time // when the pump saw that value change
-
-	number    int
-	config    ListenConfig // with the interface that was chosen
-	origin    origin
-	state     atomic.Pointer[lineState]
-	isRemoved atomic.Bool // set by Hub.Remove; nothing more is pushed
-
-	isRouted    bool       // The routing table has chosen the interface.
-	routeSource netip.Addr // of that route; invalid if there was none
-}
-
-// origin fills the queue of a line.
-type origin interface {
-	// collect moves datagrams from the kernel to the queue. If it returns true and the queue is
-	// still empty, the kernel held none at the time of the call.
-	collect() (isComplete bool)
-	// detach ends the delivery to the line.
-	detach(*line) error
+	loop   *Loop
+	left   chan bool // tells Serve that a turn has left the Loop, and whether the receiver goes on
+	pool   *pool
+	wake   chan struct{} // ends a wait; it has capacity 1
+	kicked atomic.Bool
+	timer  *time.Timer
+	closed bool
 }
 
 // RXCounters count datagrams since the inbox was opened. Received is the sum of
@@ -87,16 +67,20 @@ type LineInfo struct {
 	SharedDropped uint64
 }
 
-// NewInbox returns an inbox without sockets. With those of mcasttest it works in a
+// NewInbox returns an inbox without sockets, on a Loop of its own. With the sockets of mcasttest it works in a
 // testing/synctest bubble.
-func NewInbox() *Inbox { return newInbox(newPool(2 * DefaultRingSize)) }
+func NewInbox() *Inbox { return NewLoop().NewInbox() }
 
-func newInbox(p *pool) *Inbox {
-	return &Inbox{pool: p, wake: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
+// NewInbox returns an inbox without sockets that l can serve.
+func (l *Loop) NewInbox() *Inbox { return newInbox(l, newPool(2*DefaultRingSize)) }
+
+func newInbox(l *Loop, p *pool) *Inbox {
+	return &Inbox{loop: l, pool: p, left: make(chan bool, 1), wake: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
 }
 
 func (in *Inbox) addLine(number int, c ListenConfig) *line {
-	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c}
+	l := &line{inbox: in, number: number, config: c}
+	l.queue.init(in.pool)
 	l.state.Store(&lineState{addr: c.Addr, backend: UDPBackend})
 	in.lines = append(in.lines, l)
 	return l
@@ -116,29 +100,48 @@ func (in *Inbox) Attach(s Socket, line int) {
 }
 
 // Pop returns the waiting datagram that arrived first, or nil. It never blocks.
-// The datagram is valid until the next Pop.
+// The datagram is valid until the next Pop, and not beyond the end of a Turn.
 func (in *Inbox) Pop() *Datagram {
 	var from *line
-	var oldest *entry
+	var oldest moldcast.Stamp
+	var queued *entry // the oldest datagram, unless that is a listed one
 	for _, l := range in.lines {
-		if e := l.peek(); e != nil && (oldest == nil || e.stamp < oldest.stamp) {
-			from, oldest = l, e
+		var stamp moldcast.Stamp
+		e := l.peek()
+		switch {
+		case e != nil:
+			stamp = e.stamp
+		case in.worker != nil && len(l.listed) > 0:
+			stamp = l.listed[0].stamp
+		default:
+			continue
+		}
+		if from == nil || stamp < oldest {
+			from = l
+			oldest = stamp
+			queued = e
 		}
 	}
 	if from == nil {
 		return nil
 	}
+	in.popped++
 	d := &in.current
-	from.pop(d)
 	d.Line = from.number
-	if oldest.isUnknownSender { // No line of its socket accepts that sender.
+	if queued == nil {
+		d.set(from.listed[0].arrival, from.listed[0].data)
+		from.listed = from.listed[1:]
+		from.poppedListed++
+		return d
+	}
+	if queued.isUnknownSender { // No line of its socket accepts that sender.
 		d.Line = -1
 	}
+	from.pop(d)
 	return d
 }
 
-// Wait returns when a datagram waits, Kick was called, or d has passed. To save CPU time, a datagram may end it only after
-// ListenConfig.Delay.
+// Wait returns when a datagram waits, Kick was called, or d has passed.
 func (in *Inbox) Wait(d time.Duration) { in.waitFor(in.ready, d) }
 
 // Pause is like Wait, but a datagram does not end it.
@@ -171,22 +174,10 @@ func (in *Inbox) empty() bool {
 	return true
 }
 
-// stallLimit is the time without KeepAlive after which a receiver counts as stalled.
-const stallLimit = time.Second
-
 // KeepAlive tells the pump that the receiver is making progress. For the next second, a full queue makes further datagrams
 // wait in the kernel, also those of other lines in the same ring. Without it, the pump drops what does not fit into the
 // queue, so that one stalled receiver cannot block the others.
 func (in *Inbox) KeepAlive() { in.keepAlives.Add(1) }
-
-// watchReceiver notes whether KeepAlive was called within stallLimit. Only then does the pump wait for room in the queue.
-func (l *line) watchReceiver(now time.Time) {
-	if turns := l.inbox.keepAlives.Load(); turns != l.keepAlives {
-		l.keepAlives = turns
-		l.aliveAt = now
-	}
-	l.isReceiverAlive = now.Sub(l.aliveAt) < stallLimit
-}
 
 // IsBehind reports whether a line has a backlog, in its queue or in the kernel.
 func (in *Inbox) IsBehind() bool {
@@ -197,10 +188,19 @@ func (in *Inbox) IsBehind() bool {
 	})
 }
 
-// Kick ends the current Wait, or else the next one.
+// Kick ends the current Wait, or else the next one. During Serve, it causes a turn.
 func (in *Inbox) Kick() {
 	in.kicked.Store(true)
-	signal(in.wake)
+	in.notify()
+}
+
+// notify makes the receiver look at its inbox.
+func (in *Inbox) notify() {
+	if in.isServed.Load() {
+		in.loop.wakeFor(in)
+	} else {
+		signal(in.wake)
+	}
 }
 
 // signal fills a channel of capacity 1 without blocking.
@@ -212,8 +212,9 @@ func signal(c chan<- struct{}) {
 }
 
 // Idle reports whether everything that the kernel received before the call was
-// popped. It does not see unread datagrams of an attached socket other than a *Conn.
+// popped. It does not see unread datagrams of an attached socket other than a *Conn. It calls StepAside.
 func (in *Inbox) Idle() bool {
+	in.StepAside()
 	for _, l := range in.lines {
 		receives := !in.closed && !l.isRemoved.Load()
 		// An empty queue proves nothing while the kernel holds datagrams, so those are collected first.
@@ -260,6 +261,24 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 	return info
 }
 
+// Dropped counts the datagrams that a line may have lost on this host, which is LineInfo.SharedDropped plus QueueDropped. In a
+// Turn, it needs no system call for a ring. Only the receiver may call it.
+func (in *Inbox) Dropped(number int) (dropped uint64) {
+	for _, l := range in.lines {
+		if l.number != number {
+			continue
+		}
+		shared := l.state.Load().shared
+		if ring, isRing := shared.source.(*receiveRing); isRing && in.worker != nil { // The round has just asked the kernel.
+			dropped = shared.offset.KernelDropped + ring.reported().KernelDropped
+		} else {
+			dropped = shared.value().KernelDropped
+		}
+		dropped += l.dropped.Load()
+	}
+	return dropped
+}
+
 // LineErr says why a line is not open yet. It is nil, wraps ErrNoRing, or is an error of Listen.
 func (in *Inbox) LineErr(number int) error {
 	for _, l := range in.lines {
@@ -279,95 +298,7 @@ func (in *Inbox) Close() (err error) {
 	in.closed = true
 	for _, l := range in.lines {
 		err = errors.Join(err, l.origin.detach(l))
-		in.pool.release(l.queue)
+		in.pool.release(&l.queue)
 	}
 	return err
-}
-
-// count adds the line's counters to c.
-func (l *line) count(c *RXCounters) {
-	socket := l.state.Load().own.value()
-	dropped := l.dropped.Load()
-	c.Queued += l.len()
-	c.Received += l.published.Load() + dropped // published counts all that were ever queued.
-	c.QueueDropped += dropped
-	c.KernelDropped += socket.KernelDropped
-	c.Errors += socket.ReadErrors
-	c.Invalid += socket.Invalid
-}
-
-// flush hands the pushed datagrams to the receiver.
-func (l *line) flush() {
-	if l.publish() {
-		signal(l.inbox.wake)
-	}
-}
-
-// fail reports a permanent failure. It ignores the error of a closed socket.
-func (l *line) fail(err error) {
-	if !errors.Is(err, net.ErrClosed) {
-		failure := fmt.Errorf("receiving on %v: %w", l.state.Load().addr, err)
-		l.inbox.err.CompareAndSwap(nil, &failure)
-		l.inbox.Kick()
-	}
-}
-
-// attached is the origin of a line that was added by Attach.
-type attached struct {
-	socket  Socket
-	line    *line
-	running sync.WaitGroup
-
-	mu    sync.Mutex // held while datagrams are between the socket and the queue
-	batch []Datagram
-}
-
-func (a *attached) run() {
-	conn, ok := a.socket.(*Conn)
-	if !ok {
-		for a.move(a.socket.ReadBatch) {
-		}
-		return
-	}
-	// A Conn waits without the lock, so that collect can read it, too.
-	for a.move(conn.TryReadBatch) {
-		conn.waitReadable()
-	}
-}
-
-// move queues one batch. It returns false if the socket failed or is closed.
-func (a *attached) move(read func([]Datagram) (int, error)) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	n, err := read(a.batch)
-	for i := range n {
-		const isUnknownSender = false // An attached socket accepts every sender.
-		a.line.pushDatagram(&a.batch[i], isUnknownSender)
-	}
-	a.line.flush()
-	if err != nil {
-		a.line.fail(err)
-	}
-	return err == nil
-}
-
-func (a *attached) collect() (isComplete bool) {
-	if conn, ok := a.socket.(*Conn); ok {
-		a.move(conn.TryReadBatch)
-	}
-	return true
-}
-
-func (a *attached) detach(*line) error {
-	defer a.running.Wait()
-	return a.socket.Close()
-}
-
-// newBatch returns n buffers for ReadBatch, each large enough for an Ethernet frame.
-func newBatch(n int) []Datagram {
-	batch := make([]Datagram, n)
-	for i := range batch {
-		batch[i].Data = make([]byte, 0, 1536)
-	}
-	return batch
 }

@@ -141,8 +141,8 @@ func interfaceWith(addr netip.Addr) net.Interface {
 func (in *Inbox) IsRerouted(evenIfUsed bool) bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
 		// A line is routed if the user has named no interface. l.config.Interface is then the one that the routing table
-		// selected when the line was opened, or "" if there was no route. l.published counts the datagrams of the line.
-		isUsed := l.config.Interface != "" && l.published.Load() > 0
+		// selected when the line was opened, or "" if there was no route.
+		isUsed := l.config.Interface != "" && l.received() > 0
 		if !l.isRouted || isUsed && !evenIfUsed {
 			return false
 		}
@@ -169,8 +169,12 @@ func noRoute(to netip.Addr) error {
 }
 
 // addresses returns the IPv4 addresses of an interface.
-func addresses(ifi *net.Interface) (found []netip.Addr) {
+func addresses(ifi *net.Interface) []netip.Addr {
 	all, _ := ifi.Addrs()
+	return ipv4Of(all)
+}
+
+func ipv4Of(all []net.Addr) (found []netip.Addr) {
 	for _, a := range all {
 		if prefix, err := netip.ParsePrefix(a.String()); err == nil && prefix.Addr().Is4() {
 			found = append(found, prefix.Addr())

@@ -3,7 +3,7 @@ package mcast
 import "net/netip"
 
 // A lineState is what a receiver may know about the socket of one of its lines: the address, the backend, why it is not
-// open, and its drops. The pump (the goroutine that reads the sockets) replaces it as a whole when sockets change, so the
+// open, and its drops. The pump replaces it as a whole when sockets change, so the
 // receiver reads it without a lock.
 type lineState struct {
 	addr    netip.AddrPort

@@ -1,9 +1,11 @@
 package mcast
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"os"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -15,17 +17,16 @@ const (
 	linkRetry = time.Second // between attempts to join while the groups are not joined
 )
 
-// link watches the interface of a pump through rtnetlink(7). The pump leaves its
-// groups while the interface is down and joins them afterwards. The kernel then
-// sends IGMP reports to the switch, which may have forgotten the memberships.
+// A link watches the interface of a pump through rtnetlink(7). The pump leaves its groups while the interface is down, and joins
+// them afterwards. The kernel then sends IGMP reports to the switch, which may have forgotten the memberships.
 //
-// A pump is the goroutine that receives on the interface. It calls update when fd is readable, or when retryIsDue.
+// It has a goroutine of its own, because the driver of a failing card can block a question about its interface for seconds.
 type link struct {
-	fd      int // readable when any interface has changed
+	socket  *os.File // readable when any interface or address has changed
 	ifi     *net.Interface
-	joined  bool      // the groups were joined since the interface last came up
-	checked time.Time // the last call of update
+	joined  bool // the groups were joined since the interface last came up
 	log     *slog.Logger
+	running sync.WaitGroup
 }
 
 func newLink(ifi *net.Interface, log *slog.Logger) (*link, error) {
@@ -33,23 +34,66 @@ func newLink(ifi *net.Interface, log *slog.Logger) (*link, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
-	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: unix.RTMGRP_LINK}); err != nil {
+	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR}); err != nil {
 		unix.Close(fd)
 		return nil, os.NewSyscallError("bind", err)
 	}
 	if !running(ifi) {
 		log.Warn("interface is down: waiting for it", "interface", ifi.Name)
 	}
-	return &link{fd: fd, ifi: ifi, joined: running(ifi), log: log}, nil
+	return &link{socket: os.NewFile(uintptr(fd), "netlink"), ifi: ifi, joined: running(ifi), log: log}, nil
 }
 
-// retryIsDue reports whether update must be called even without a notification.
-func (l *link) retryIsDue() bool { return !l.joined && time.Since(l.checked) >= linkRetry }
+// start watches the interface until close.
+func (l *link) start(p *pump) {
+	l.running.Go(func() {
+		for {
+			changes, err := l.await()
+			if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+				return
+			}
+			p.locked(func() {
+				if !p.stopped {
+					l.update(p, changes)
+				}
+			})
+		}
+	})
+}
+
+// close must not be called under the mutex of the pump.
+func (l *link) close() {
+	l.socket.Close()
+	l.running.Wait()
+}
+
+// linkChanges say what has happened since the last reading of the notifications.
+type linkChanges struct {
+	wentDown   bool // The interface was down at some time.
+	hasAddress bool // An address of the host was added or removed.
+}
+
+// await waits for notifications. While the groups are not joined, it waits at most linkRetry.
+func (l *link) await() (changes linkChanges, err error) {
+	var deadline time.Time
+	if !l.joined {
+		deadline = time.Now().Add(linkRetry)
+	}
+	_ = l.socket.SetReadDeadline(deadline) // It fails after close, and so does the read.
+	raw, err := l.socket.SyscallConn()
+	if err != nil {
+		return changes, err
+	}
+	err = raw.Read(func(fd uintptr) bool { return l.readChanges(int(fd), &changes) })
+	return changes, err
+}
 
 // update leaves or joins the groups of p if the interface has changed.
-func (l *link) update(p *pump) {
-	l.checked = time.Now()
-	if l.wentDown() && l.joined {
+func (l *link) update(p *pump, changes linkChanges) {
+	if changes.hasAddress {
+		p.followAddress(l.ifi)
+	}
+	if changes.wentDown && l.joined {
 		p.leave(l.ifi)
 		l.joined = false
 		l.log.Warn("interface is down: waiting for it", "interface", l.ifi.Name)
@@ -67,25 +111,27 @@ func (l *link) update(p *pump) {
 		l.log.Warn("interface is up, but its lines cannot be opened: retrying", "interface", ifi.Name, "err", err)
 		return
 	}
+	p.followAddress(ifi)
 	l.joined = true
 	l.log.Info("interface is back: its lines are received again", "interface", ifi.Name)
 }
 
-// wentDown reads the waiting notifications. It reports whether the interface was
-// down at any time since the last call.
-func (l *link) wentDown() (down bool) {
+// readChanges reads the waiting notifications, and reports whether there were any.
+func (l *link) readChanges(fd int, changes *linkChanges) (hasAny bool) {
 	var message struct {
-		_    unix.NlMsghdr
-		info unix.IfInfomsg
+		header unix.NlMsghdr
+		info   unix.IfInfomsg
 	}
-	for {
-		switch _, err := unix.Read(l.fd, unsafe.Slice((*byte)(unsafe.Pointer(&message)), unsafe.Sizeof(message))); {
+	for ; ; hasAny = true {
+		switch _, err := unix.Read(fd, unsafe.Slice((*byte)(unsafe.Pointer(&message)), unsafe.Sizeof(message))); {
 		case err == unix.ENOBUFS: // Notifications were lost, and one of them may have been of an outage.
-			down = true
+			changes.wentDown = true
 		case err != nil: // EAGAIN: all notifications are read.
-			return down
-		case int(message.info.Index) == l.ifi.Index:
-			down = down || message.info.Flags&linkUp != linkUp // A deleted interface is set down first.
+			return hasAny
+		case message.header.Type == unix.RTM_NEWADDR || message.header.Type == unix.RTM_DELADDR:
+			changes.hasAddress = true
+		case int(message.info.Index) == l.ifi.Index && message.info.Flags&linkUp != linkUp: // A deleted interface is set down first.
+			changes.wentDown = true
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -107,12 +106,6 @@ type ListenConfig struct {
 	Name       string // of the line, for errors; default: its letter
 	RecvBuffer int    // bytes; default DefaultRecvBuffer
 	RingSize   int    // bytes, MinRingSize to 1 GiB; default DefaultRingSize
-
-	// Delay is how long a datagram may be queued before it ends Inbox.Wait, unless Urgency calls it urgent. A delay saves
-	// CPU time, because the receiver wakes less often. All lines of a Hub must have the same Delay. Unless it is 0, each
-	// line needs its own Urgency.
-	Delay   time.Duration
-	Urgency Urgency
 
 	// IsPrompt makes a pump read each datagram of a UDP socket at once. That is for a receiver whose user waits for each
 	// message. Otherwise the pump lets a busy line accumulate datagrams for about 0.1 ms, which saves CPU time. All lines of a Hub

@@ -6,81 +6,64 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A pump is a goroutine that moves datagrams from the sockets and receive rings of one interface to the queues of their
-// lines. A line is one copy of a channel's feed, and the channel's receiver empties its queue through an Inbox. One pump
-// may serve hundreds of lines, so it touches only those that have traffic.
-//
-// It works in turns. Each turn waits in epoll, reads a bounded amount from each source, and wakes the receivers. Between
-// turns it pauses, because one wake-up for many datagrams costs far less CPU time than one for each.
+// A pump reads the sockets and receive rings of one interface, and passes each datagram to its line. It may serve hundreds of
+// lines, so it touches only those that have traffic. The Loop calls it in each round, and pump_open.go opens and closes it.
 //
 // If the queue of a working receiver is full, the pump leaves the datagrams in the kernel's buffer. If that receiver has
-// stalled, the pump drops them, so that the other lines of the ring continue. pump_open.go opens and closes a pump.
-//
-// A binding is one address with its socket and its lines. A receive ring is a circle of blocks into which the kernel writes
-// the packets of many bindings. The kernel finishes a block when it is full or after a timeout. An FDStore holds sockets and
-// rings open for the next process.
+// stalled, the pump drops them, so that the other lines of the ring continue.
 type pump struct {
 	hub       *Hub
 	config    ListenConfig // of its first line
 	backend   Backend
 	epoll     int
-	isRunning bool // guarded by the mutex of the Hub
-	running   sync.WaitGroup
-	isBehind  atomic.Bool // the last turn has left datagrams in the kernel
+	isRunning bool        // The Loop has it. The mutex of the Hub guards this.
+	isBehind  atomic.Bool // the last round has left datagrams in the kernel
 
-	mu       sync.Mutex // held while datagrams are between the kernel and the queues
+	mu       sync.Mutex // held while datagrams are between the kernel and the queues, and so for a whole round
 	bindings []*binding
 	sockets  map[int32]*binding // those with a UDP socket, by its descriptor
 	rings    []*receiveRing     // none with UDPBackend
 	link     *link              // watches the interface for outages; nil for unicast, or if that is not possible
-	reader   reader             // the arguments of recvmmsg, shared by all sockets
-	batch    []Datagram
-	turn     turn  // the current one
-	waker    waker // shows new datagrams to the receivers, and wakes them at once or after a delay
-	stopped  bool  // nothing more may be read, because the pump closes or its sockets were handed over
+	stopped  bool               // nothing more may be read, because the pump has failed, closes or has handed its sockets over
+
+	reader  reader // the arguments of recvmmsg, shared by all sockets
+	batch   []Datagram
+	events  []unix.EpollEvent
+	pass    pass     // the current one
+	found   []found  // the datagrams of the rings in this pass, in order of arrival
+	listed  []listed // the same, sorted by their line
+	touched []*line  // the lines that have got a datagram in this pass
 }
 
-// A turn is the result of one pass over the sockets and rings. It decides how long the pump pauses before the next.
-type turn struct {
+// A found is a datagram of a ring with its line.
+type found struct {
+	listed
+	line *line
+}
+
+// A pass is one reading of the sockets and rings.
+type pass struct {
 	now     time.Time
-	wakeIn  time.Duration // until delayed receivers are due, or 0
-	sockets int           // the number of open sockets
-	hasRead bool          // a datagram was queued
-	hasMore bool          // the next turn can read at once
-	isHeld  bool          // datagrams wait in the kernel for room in a queue
+	inPlace bool // The datagrams of the rings are listed, and not queued.
+	hasMore bool // the next pass can read at once
+	isHeld  bool // datagrams wait in the kernel for room in a queue
 }
 
-// Tags of epoll events. Other values are keys of pump.sockets.
-const (
-	linkEvent = -1
-	ringEvent = -2 // of the first ring; the others count down
-)
+// ringEvent tags the epoll events of the first ring, and the others count down. Other tags are keys of pump.sockets.
+const ringEvent = -1
 
-// A pump polls its rings on a timer, and uses the longer interval while nothing arrives. It does not poll more often,
-// because each wake-up costs as much CPU time as some dozen packets.
-const (
-	busyRingWait = 2 * time.Millisecond
-	idleRingWait = 4 * time.Millisecond
-)
-
-// udpPause lets datagrams accumulate after the sockets were emptied, so that a
-// busy line does not wake the pump for each one. The kernel adds up to 50 µs.
-// Many sockets share the datagrams, so they can wait longer.
-const (
-	udpPause       = 50 * time.Microsecond
-	pausePerSocket = 500 * time.Nanosecond
-)
+// blocksPerPass is how much of a backlog one pass reads from each ring. A larger batch for each channel saves CPU time, as long
+// as the blocks stay in the processor's cache.
+const blocksPerPass = 16
 
 // openRing adopts the ring of the previous process, or else opens one.
 func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (err error) {
@@ -117,49 +100,90 @@ func (p *pump) watch(fd, tag int, events uint32) error {
 // unwatch must precede a close, which has no effect on epoll while an FDStore holds the socket.
 func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
-func (p *pump) run() {
-	defer p.isBehind.Store(false)
-	events := make([]unix.EpollEvent, 1024) // If more sockets are ready, the kernel reports them in turn.
-	for last := (turn{hasMore: true}); ; {
-		timeout := (p.pause(last) + time.Millisecond - 1).Milliseconds() // rounded up
-		n, err := unix.EpollWait(p.epoll, events, int(timeout))
-		if err == unix.EINTR {
-			n, err = 0, nil
+// readRound reads a bounded amount from each socket and ring, so that no line runs far ahead. The caller holds the mutex until it
+// has called endRound.
+func (p *pump) readRound(now time.Time, o *outlook) {
+	if p.stopped {
+		return
+	}
+	// The decoder of a tap reuses its memory for reassembled fragments.
+	p.pass = pass{now: now, inPlace: !p.config.Tap}
+	if err := p.readSockets(); err != nil {
+		p.fail(err)
+	}
+	for _, ring := range p.rings {
+		p.readRing(ring)
+		ring.Counters() // for Inbox.Dropped
+	}
+	p.listByLine()
+	p.isBehind.Store(p.pass.hasMore || p.pass.isHeld)
+	o.hasMore = o.hasMore || p.pass.hasMore
+	o.isHeld = o.isHeld || p.pass.isHeld
+	hasRead := len(p.touched) > 0
+	switch {
+	case p.backend == RingBackend:
+		for _, ring := range p.rings {
+			o.addRing(ring.size(), hasRead)
 		}
-		if err == nil {
-			last, err = p.handle(events[:n])
-		}
-		if err != nil {
-			p.locked(func() { p.fail(err) })
-			return
+	case !p.pass.isHeld: // A socket with datagrams would end the wait at once.
+		o.addSockets(p.epoll)
+		if hasRead && !p.config.IsPrompt {
+			o.pause = max(o.pause, udpPause+time.Duration(len(p.sockets))*pausePerSocket)
 		}
 	}
 }
 
-// pause lets datagrams accumulate, and returns how long the pump may then wait for an event.
-func (p *pump) pause(last turn) time.Duration {
-	switch {
-	case last.hasMore:
-		return 0
-	case last.isHeld:
-		time.Sleep(time.Millisecond) // A socket with datagrams would end the wait at once.
-		return 0
-	case p.backend == UDPBackend:
-		// The woken receivers wait for this processor. Hand it over before blocking.
-		runtime.Gosched()
-		if !p.config.IsPrompt {
-			pause := unix.NsecToTimespec(int64(udpPause + time.Duration(last.sockets)*pausePerSocket))
-			_ = unix.Nanosleep(&pause, nil)
-		}
-		return cmp.Or(last.wakeIn, linkRetry) // Without delayed receivers, it still wakes to retry a failed join.
-	case last.hasRead:
-		runtime.Gosched()
-		return busyRingWait
+// listByLine shows the datagrams of this pass to the turns. Each line gets its own part of p.listed.
+func (p *pump) listByLine() {
+	p.listed = slices.Grow(p.listed[:0], len(p.found))
+	free := p.listed[:len(p.found)]
+	for _, l := range p.touched {
+		l.publish()
+		l.listed = free[:0:l.arrived]
+		free = free[l.arrived:]
+		l.arrived = 0
 	}
-	return idleRingWait
+	for i := range p.found {
+		f := &p.found[i]
+		f.line.listed = append(f.line.listed, f.listed)
+	}
+	p.found = p.found[:0]
+}
+
+// endRound queues what no turn has popped, and returns the blocks that were read to the kernel.
+func (p *pump) endRound() {
+	for _, l := range p.touched {
+		l.queueListed()
+		l.inPlace.Store(l.poppedListed)
+	}
+	for _, ring := range p.rings {
+		ring.release()
+	}
+	p.pass.inPlace = false
+	// A receiver merges its lines by time, so it wakes only now that it can see all of them.
+	for _, l := range p.touched {
+		l.isTouched = false
+		if !l.inbox.isServed.Load() {
+			signal(l.inbox.wake)
+		}
+	}
+	p.touched = p.touched[:0]
+}
+
+// endPass is endRound for a pass outside the Loop.
+func (p *pump) endPass() {
+	for _, l := range p.touched {
+		l.publish()
+	}
+	for _, l := range p.touched {
+		l.isTouched = false
+		l.inbox.notify()
+	}
+	p.touched = p.touched[:0]
 }
 
 func (p *pump) fail(err error) {
+	p.stopped = true
 	for _, b := range p.bindings {
 		for _, l := range b.lines {
 			l.fail(err)
@@ -167,58 +191,49 @@ func (p *pump) fail(err error) {
 	}
 }
 
-// handle reads one batch from each ready socket and one block from each ring, so that no line runs far ahead.
-func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stopped {
-		return turn{}, net.ErrClosed
+// readSockets reads one batch from each socket that has datagrams.
+func (p *pump) readSockets() (err error) {
+	// The call never blocks, so the scheduler need not know about it. If more sockets are ready, the kernel reports them in turn.
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.epoll), uintptr(unsafe.Pointer(&p.events[0])), uintptr(len(p.events)), 0, 0, 0)
+	if errno != 0 {
+		return os.NewSyscallError("epoll_pwait", errno)
 	}
-	p.turn = turn{now: time.Now(), sockets: len(p.sockets)}
-	checkLink := p.link != nil && p.link.retryIsDue()
-	for _, e := range events {
-		switch {
-		case e.Fd == linkEvent:
-			checkLink = true
-		case e.Fd <= ringEvent:
+	for _, e := range p.events[:n] {
+		if e.Fd <= ringEvent {
 			p.rings[ringEvent-e.Fd].clearError() // The interface went down. The ring resumes by itself.
-		case p.sockets[e.Fd] != nil: // It may have been closed since the event.
+		} else {
 			err = errors.Join(err, p.readSocket(p.sockets[e.Fd])) // The other sockets are read even after a failure.
 		}
 	}
-	for _, ring := range p.rings {
-		p.readRing(ring)
-	}
-	if checkLink {
-		p.link.update(p)
-	}
-	p.turn.hasRead = p.waker.publish()
-	p.turn.wakeIn = p.waker.wakeDelayed(p.turn.now)
-	p.isBehind.Store(p.turn.hasMore || p.turn.isHeld)
-	return p.turn, err
+	return err
 }
 
 // holdsBack reports whether the datagrams of b stay in the kernel, because a receiver is about to make room for them.
 func (p *pump) holdsBack(b *binding) bool {
 	for _, l := range b.lines {
-		l.watchReceiver(p.turn.now)
-		if l.isReceiverAlive && l.pool.isUsedUp(l.queue) { // The queue is full, but its receiver is working.
-			p.turn.isHeld = true
+		l.watchReceiver(p.pass.now)
+		if l.isReceiverAlive && l.pool.isUsedUp(&l.queue) { // The queue is full, but its receiver is working.
+			p.pass.isHeld = true
 			return true
 		}
 	}
 	return false
 }
 
-// readRing reads at most one block. It checks for full queues only before a finished block, because that check visits every
-// line of the ring.
+// readRing reads at most blocksPerPass blocks. It rarely checks for full queues, because that visits every line of the ring.
 func (p *pump) readRing(r *receiveRing) {
-	if r.blocks() == 0 || r.isFinished() && slices.ContainsFunc(r.bindings, p.holdsBack) { // A closed ring has no blocks.
+	if r.blocks() == 0 { // The ring is closed.
 		return
 	}
-	if wasFinished := r.readBlock(); wasFinished {
-		p.turn.hasMore = true
+	if r.isFinished() && p.hub.memory.isScarce() && slices.ContainsFunc(r.bindings, p.holdsBack) {
+		return
 	}
+	for range blocksPerPass {
+		if wasFinished := r.readBlock(); !wasFinished {
+			return
+		}
+	}
+	p.pass.hasMore = true
 }
 
 func (p *pump) readSocket(b *binding) error {
@@ -230,7 +245,7 @@ func (p *pump) readSocket(b *binding) error {
 		return nil // The other sockets are still in use.
 	}
 	if n == BatchSize {
-		p.turn.hasMore = true
+		p.pass.hasMore = true
 	}
 	for i := range n {
 		d := &p.batch[i]
@@ -238,27 +253,37 @@ func (p *pump) readSocket(b *binding) error {
 		isUnknownSender := named == nil // The first line then carries the datagram, with that mark.
 		if l := cmp.Or(named, b.lines[0]); !l.closed {
 			l.pushDatagram(d, isUnknownSender)
-			p.waker.note(l, d.Data)
+			p.touch(l)
 		}
 	}
 	return err
 }
 
-// deliver queues a datagram from the receive ring.
-func (b *binding) deliver(a arrival, data []byte) {
-	switch l := b.lineFor(a.src.ip.addr()); {
-	case l == nil || l.closed: // No open line accepts this sender, so a UDP socket would not receive it either.
-	case len(data) > moldcast.MaxDatagram:
-		b.ring.invalid.Add(1)
-	default:
+// deliver passes a datagram of a receive ring to its line.
+func (p *pump) deliver(l *line, a arrival, data []byte) {
+	p.touch(l)
+	if !p.pass.inPlace {
 		const isUnknownSender = false
 		l.push(a, data, isUnknownSender)
-		b.pump.waker.note(l, data)
+		return
+	}
+	p.found = append(p.found, found{listed{a, data}, l})
+	l.arrived++
+}
+
+func (p *pump) touch(l *line) {
+	if l.isTouched {
+		return
+	}
+	l.isTouched = true
+	p.touched = append(p.touched, l)
+	if !p.pass.inPlace {
+		l.watchReceiver(p.pass.now)
 	}
 }
 
 // collect moves the datagrams of b that the kernel holds now to their queues. It returns false if a full queue prevents
-// that. It reads on the caller's goroutine, since the pump may not have been scheduled for a long time. On processors that
+// that. It reads on the caller's goroutine, since the Loop may not have been scheduled for a long time. On processors that
 // cannot read an unfinished block of a ring, it waits until the kernel has finished the block that was open at the time of
 // the call.
 func (p *pump) collect(b *binding) (isComplete bool) {
@@ -276,25 +301,27 @@ func (p *pump) collect(b *binding) (isComplete bool) {
 
 // readNow reads the socket of b, and at most once around its ring. withheld identifies a block whose frames cannot be read
 // yet, and is 0 if there is none.
-func (p *pump) readNow(b *binding) (_ turn, withheld int) {
+func (p *pump) readNow(b *binding) (_ pass, withheld int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped || !b.isOpen {
-		return turn{}, 0
+		return pass{}, 0
 	}
-	defer p.waker.publish()
-	p.turn = turn{now: time.Now(), hasMore: true}
+	defer p.endPass()
+	p.pass = pass{now: time.Now()}
 	if err := p.readSocket(b); err != nil {
 		p.fail(err)
 	}
 	if b.ring == nil {
-		return p.turn, 0
+		return p.pass, 0
 	}
-	for n := b.ring.blocks(); n > 0 && p.turn.hasMore; n-- {
-		p.turn.hasMore = false
+	p.pass.hasMore = true
+	for n := b.ring.blocks(); n > 0 && p.pass.hasMore; n -= blocksPerPass {
+		p.pass.hasMore = false
 		p.readRing(b.ring)
+		b.ring.release()
 	}
-	return p.turn, b.ring.withheldBlock()
+	return p.pass, b.ring.withheldBlock()
 }
 
 // leave leaves all groups on an interface.
@@ -312,8 +339,11 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 			continue
 		}
 		// Read what the old ring still holds before it is replaced.
+		p.pass = pass{now: time.Now()}
 		for n := ring.blocks(); n > 0 && ring.readBlock(); n-- {
+			ring.release()
 		}
+		p.endPass()
 		p.unwatch(ring.fd)
 		ring.close()
 		err = errors.Join(err, p.openRing(i, ifi, nil)) // nil: there is no ring to adopt
@@ -325,4 +355,15 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		}
 	}
 	return err
+}
+
+// followAddress adapts the sockets of the rings to the present address of an interface.
+func (p *pump) followAddress(ifi *net.Interface) {
+	if p.backend != RingBackend {
+		return
+	}
+	host := lookupOwnAddresses(ifi)
+	for _, b := range p.sockets {
+		b.conn.admitOwnPackets(ifi, host)
+	}
 }

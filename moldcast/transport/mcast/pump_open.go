@@ -12,14 +12,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file opens and closes what a pump reads. A pump is the goroutine that receives on one interface (pump.go):
+// This file opens and closes what a pump reads. It uses these terms:
 //
 //	line     one copy of a feed, such as A or B; an Inbox holds the lines of one receiver
 //	binding  one address on the interface, with its socket and the lines that receive it
 //	ring     memory shared with the kernel, from which many bindings receive without system calls
 //
 // A reload may add or remove lines while the pump runs, and the other lines must lose nothing. So the sockets are changed
-// in short steps under the mutex of the pump, which reads between them.
+// in short steps under the mutex of the pump, and the Loop reads between them.
 //
 // The Hub, which owns all pumps, calls add, removeLines and connect. An Inbox that closes calls detach. All of them hold
 // the Hub's mutex. The parameter "inherited" holds the open sockets that the previous process has left for this one.
@@ -34,18 +34,24 @@ import (
 // A binding is created with its first line, opened by connect, and deleted when its last line is removed. It is in use while
 // b.lines has a line that is not closed. It has no socket while it is unused, or after a failure until connect succeeds.
 //
-// p.isRunning says that the goroutine was started. p.stopped tells it to read nothing more, because the pump closes or has
+// p.isRunning says that the Loop has the pump. p.stopped tells it to read nothing more, because the pump closes or has
 // handed its sockets over to the next process. b.disconnect(err) closes the socket of a binding, and keeps err as the reason.
 
 func newPump(h *Hub, c ListenConfig) *pump {
-	return &pump{hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{}, batch: newBatch(BatchSize), waker: waker{delay: c.Delay}}
+	return &pump{
+		hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{},
+		batch: newBatch(BatchSize), events: make([]unix.EpollEvent, 1024),
+	}
 }
 
-// locked runs change while the pump does not read.
+// locked runs change while the pump does not read. Only in this way may a line stop receiving.
 func (p *pump) locked(change func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	change()
+	for _, ring := range p.rings {
+		ring.forgetRoutes()
+	}
 }
 
 func (p *pump) isInUse() bool { return slices.ContainsFunc(p.bindings, (*binding).isInUse) }
@@ -144,7 +150,10 @@ func (p *pump) startWith(backend Backend, ifi *net.Interface, inherited inherita
 	}
 	p.locked(func() { p.stopped = false })
 	p.isRunning = true
-	p.running.Go(p.run)
+	p.hub.loop.addPump(p)
+	if p.link != nil {
+		p.link.start(p)
+	}
 	return nil
 }
 
@@ -177,9 +186,8 @@ func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
 	p.link, err = newLink(ifi, c.Log)
 	if err != nil {
 		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
-		return nil
 	}
-	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
+	return nil
 }
 
 // openBindings opens the bindings that need it. It returns an error of the interface or of a ring. The error of a single
@@ -213,6 +221,7 @@ func (p *pump) openBindings(inherited inheritance) error {
 	for _, b := range opened {
 		p.locked(func() { b.becomeOpen(ifi) })
 	}
+	p.locked(func() { p.followAddress(ifi) })
 	return nil
 }
 
@@ -230,7 +239,7 @@ func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inherit
 		case ring.blocks() == 0: // It is not open yet.
 			err = errors.Join(err, p.openRing(number, ifi, inherited))
 		default:
-			err = errors.Join(err, attachFilter(ring.fd, ring.filter(ifi)))
+			err = errors.Join(err, ring.setFilter(ifi))
 		}
 		ring.hasNewGroups = false
 	}
@@ -257,7 +266,9 @@ func (p *pump) describeLines() {
 				state.own = old.own.continuedWith(source)
 				isCounted[source] = true
 			}
-			l.state.Store(&state)
+			if state != *old {
+				l.state.Store(new(state))
+			}
 		}
 	}
 }
@@ -274,25 +285,23 @@ func (p *pump) detach(b *binding, l *line) {
 	p.closeIfUnused()
 }
 
-// closeIfUnused stops the goroutine and closes the pump if all its lines are closed.
+// closeIfUnused takes the pump from the Loop and closes it, if all its lines are closed.
 func (p *pump) closeIfUnused() {
 	if !p.isRunning || p.isInUse() {
 		return
 	}
 	p.locked(func() { p.stopped = true })
-	// A descriptor that is readable at once ends the pump's wait in epoll. Without it, that wait times out within linkRetry.
-	// It borrows the tag linkEvent, but any tag would do, because a stopped pump returns before it looks at its events.
-	if wake, err := unix.Eventfd(1, unix.EFD_CLOEXEC); err == nil {
-		defer unix.Close(wake)
-		_ = p.watch(wake, linkEvent, unix.EPOLLIN)
-	}
-	p.running.Wait()
+	p.hub.loop.removePump(p)
 	p.isRunning = false
 	p.close()
 }
 
-// close closes all descriptors of a pump whose goroutine does not run. The bindings stay, so the pump can start again.
+// close closes all descriptors of a pump that the Loop does not read. The bindings stay, so the pump can start again.
 func (p *pump) close() {
+	if p.link != nil {
+		p.link.close()
+		p.link = nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, b := range p.bindings {
@@ -304,10 +313,6 @@ func (p *pump) close() {
 	p.rings = nil
 	p.reader.close()
 	p.reader = reader{}
-	if p.link != nil {
-		unix.Close(p.link.fd)
-		p.link = nil
-	}
 	unix.Close(p.epoll)
 	p.epoll = -1
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file has the queue between the goroutine that reads a socket and the receiver that processes its datagrams. Each
-// line (one copy of a feed) has one. A queue must absorb a large burst, yet hundreds of idle ones must cost little, and a
-// datagram must need no allocation or lock. So a queue is a linked list of chunks from a shared pool:
+// This file has the queue in which the datagrams of a line wait while its receiver is not ready for them. A queue must absorb a
+// large burst, yet hundreds of idle ones must cost little, and a datagram must need no allocation or lock. So a queue is a linked
+// list of chunks from a shared pool:
 //
 //	read cursor (consumer) ─▶ chunk ─▶ chunk ─▶ chunk ◀─ write cursor (producer)
 //
@@ -69,12 +69,13 @@ type cursor struct {
 // length thresholds for shared-memory packet switches", 1998).
 type pool struct {
 	mu        sync.Mutex
+	size      int    // in chunks
 	available int    // chunks that may still be handed out
 	spare     *chunk // a list of returned chunks
 	spares    int    // its length
 }
 
-func newPool(bytes int) *pool { return &pool{available: bytes / chunkBytes} }
+func newPool(bytes int) *pool { return &pool{size: bytes / chunkBytes, available: bytes / chunkBytes} }
 
 // get returns a chunk for q. It returns nil if q has used up its share and its receiver has stalled.
 func (p *pool) get(q *queue) *chunk {
@@ -96,6 +97,13 @@ func (p *pool) get(q *queue) *chunk {
 
 // share returns the number of chunks that one queue may hold now.
 func (p *pool) share() int { return max(minChunks, 2*p.available) }
+
+// isScarce reports whether any queue may hold its share. That needs two thirds of the pool.
+func (p *pool) isScarce() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.available < p.size/2
+}
 
 // isUsedUp reports whether q holds its share, or more.
 func (p *pool) isUsedUp(q *queue) bool {
@@ -123,36 +131,30 @@ func (p *pool) put(q *queue, c *chunk) {
 func (p *pool) release(q *queue) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.available += q.chunks - 1 // newQueue has not taken the first chunk from the pool.
+	p.available += q.chunks - 1 // queue.init has not taken the first chunk from the pool.
 	q.chunks = 0
 }
 
 // queue carries the datagrams of one line from one producer to one consumer.
 // Their only lock is that of the pool, which they take once for each chunk.
 type queue struct {
-	pool   *pool
-	chunks int // the number that it holds; guarded by pool.mu
-
-	published, dropped atomic.Uint64 // totals of datagrams, like pushed and popped
-
-	_      [64]byte // The producer's fields have their own cache line.
-	write  cursor
-	pushed uint64
+	published, popped, dropped atomic.Uint64 // totals of datagrams, like pushed
+	pushed                     uint64
+	read, write                cursor
 
 	// isReceiverAlive lets the queue exceed its share instead of dropping. The producer sets it while the consumer has
-	// not stalled. The excess is small, because the producer then stops reading after its current batch of datagrams.
+	// not stalled. The excess is small, because the producer then stops reading after its current round.
 	isReceiverAlive bool
 
-	_      [64]byte // The consumer's fields have their own cache line.
-	read   cursor
-	popped atomic.Uint64
+	pool   *pool
+	chunks int // the number that it holds; guarded by pool.mu
 }
 
-func newQueue(p *pool) *queue {
-	q := &queue{pool: p, chunks: 1}
+func (q *queue) init(p *pool) {
+	q.pool = p
+	q.chunks = 1
 	q.write.chunk = new(chunk) // It is not from the pool, which hundreds of empty queues would exhaust.
 	q.read = q.write
-	return q
 }
 
 // push copies a datagram into the queue, or counts it as dropped. The consumer
@@ -215,12 +217,17 @@ func (q *queue) pop(d *Datagram) {
 	r := &q.read
 	e := &r.chunk.entries[r.entry]
 	end := r.offset + int(e.size)
-	d.Data = r.chunk.data[r.offset:end:end]
-	d.Src = netip.AddrPortFrom(e.src.addr(), e.port)
-	d.Stamp = e.stamp
-	d.Exact = e.exact
+	d.set(arrival{e.stamp, e.exact, endpoint{e.src, e.port}}, r.chunk.data[r.offset:end:end])
 	r.entry, r.offset = r.entry+1, end
 	q.popped.Add(1)
+}
+
+// set describes a received datagram.
+func (d *Datagram) set(a arrival, data []byte) {
+	d.Data = data
+	d.Src = netip.AddrPortFrom(a.src.ip.addr(), a.src.port)
+	d.Stamp = a.stamp
+	d.Exact = a.exact
 }
 
 // packedAddr is an IPv4 address as a number.

@@ -16,7 +16,6 @@ import (
 	"time"
 	"unsafe"
 
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -25,13 +24,14 @@ import (
 
 // This file receives multicast from memory that is shared with the kernel, so that a datagram costs no system call. The
 // ring consists of blocks. The kernel appends frames to one block, and marks it as finished when it is full or too old.
-// readBlock delivers the frames, and returns a finished block to the kernel:
+// readBlock delivers the frames, and release returns the finished blocks to the kernel:
 //
-//	... │ returned │ finished │ finished │ being filled │ returned │ ...
-//	                 ▲ receiveRing.next
+//	... │ returned │ read │ finished │ being filled │ returned │ ...
+//	                 ▲      ▲ receiveRing.next
+//	                 receiveRing.released
 //
-// A BPF filter, built at the end of this file, admits only the wanted groups. The packets have bypassed the kernel's IP
-// stack, so readFrame checks them, and then finds their binding, which passes them to the receivers of that group.
+// A BPF filter admits the wanted groups (filter.go). The packets have bypassed the kernel's IP stack, so readFrame checks
+// them, and then finds their line.
 
 const blockSize = 128 << 10 // bytes; the longest IP packet fits
 
@@ -52,19 +52,26 @@ func blockTimeout() uint32 {
 
 // receiveRing receives multicast groups of one interface through a packet socket
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
-// mutex of its pump (the goroutine that reads it) guards every method except Counters and reported.
+// mutex of its pump guards every method except Counters and reported.
 type receiveRing struct {
+	pump     *pump
 	bindings []*binding
 	groups   map[destination]*binding
-	size     int // requested bytes
+	unit     int // ListenConfig.RingSize
+	units    int // its size is a multiple of unit; see rings.go
 
+	routes       *[1 << routeBits]route
+	hasRoutes    bool
 	hasNewGroups bool // the filter is out of date
 
 	tap       *tap // nil unless the ring reads a mirror port, where it joins no group
 	cardTimes bool // the network card's timestamps are requested
 
-	mem  []byte // nil while the ring is closed
-	next int    // the oldest block that was not returned; it only grows, and is used modulo the number of blocks
+	mem []byte // nil while the ring is closed
+
+	// These count blocks. They only grow, and are used modulo the number of blocks.
+	next     int // the oldest block that may have unread frames
+	released int // the oldest block that was not returned to the kernel
 
 	invalid, readErrors atomic.Uint64
 
@@ -101,7 +108,7 @@ func frameAt(block []byte, offset uint32) *frameInfo {
 }
 
 // written reports whether the kernel has completed the frame. It writes the index of the
-// interface last (tpacket_rcv in net/packet/af_packet.c). The field is 0 until then, because readBlock
+// interface last (tpacket_rcv in net/packet/af_packet.c). The field is 0 until then, because release
 // zeroes each block before it returns it.
 func (f *frameInfo) written() bool { return atomic.LoadInt32(&f.link.Ifindex) != 0 }
 
@@ -117,8 +124,12 @@ func destinationOf(a netip.AddrPort) destination {
 	return destination{uint32(packAddr(as4(a.Addr()))), uint32(a.Port())}
 }
 
-func newReceiveRing(c *ListenConfig) *receiveRing {
-	r := &receiveRing{groups: map[destination]*binding{}, size: c.RingSize, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1, hasNewGroups: true}
+func newReceiveRing(p *pump, units int) *receiveRing {
+	c := &p.config
+	r := &receiveRing{
+		groups: map[destination]*binding{}, unit: c.RingSize, units: units, cardTimes: c.Timestamps == moldcast.FromNIC,
+		pump: p, routes: new([1 << routeBits]route), fd: -1, hasNewGroups: true,
+	}
 	if c.Tap {
 		r.tap = &tap{decoder: dissect.NewDecoder(dissect.Options{Checksums: true, Timestamps: c.Timestamps})}
 	}
@@ -148,8 +159,10 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 		return err
 	}
 	r.next = 0
+	r.released = 0
 	err = errors.Join(
-		attachFilter(r.fd, r.filter(ifi)),
+		r.setFilter(ifi),
+		storeUnits(r.fd, r.units),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1), // for merged datagrams; see readFrame
 	)
@@ -170,13 +183,24 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 	return r.bind(ifi)
 }
 
-func (r *receiveRing) filter(ifi *net.Interface) []bpf.Instruction {
+// setFilter admits the groups of r. The kernel limits the size of a filter, above all by net.core.optmem_max. So if the exact
+// filter is too large, setFilter takes a coarser one, which also admits the addresses between some groups.
+func (r *receiveRing) setFilter(ifi *net.Interface) error {
 	groups := slices.Collect(maps.Keys(r.groups))
-	if r.tap != nil {
-		return tapFilter(groups)
+	for limit := len(groups); ; limit /= 2 {
+		spans := spansOf(groups, limit)
+		program := packetFilter(ifi.Index, spans)
+		if r.tap != nil {
+			program = tapFilter(spans)
+		}
+		if limit <= 1 || fitsTwice(program) {
+			return attachFilter(r.fd, program)
+		}
 	}
-	return packetFilter(ifi.Index, groups)
 }
+
+// size returns the bytes of the ring.
+func (r *receiveRing) size() int { return r.unit / blockSize * blockSize * r.units }
 
 func (r *receiveRing) bind(ifi *net.Interface) error {
 	// A socket that is bound to IPv4 receives where the IP stack does: behind VLANs,
@@ -191,19 +215,19 @@ func (r *receiveRing) bind(ifi *net.Interface) error {
 
 // allocate creates and maps the ring.
 func (r *receiveRing) allocate() error {
-	n := uint32(r.size / blockSize)
+	n := uint32(r.size() / blockSize)
 	err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
 		Block_size: blockSize, Block_nr: n, Frame_size: blockSize, Frame_nr: n,
 		Retire_blk_tov: blockTimeout(), Sizeof_priv: privateSize,
 	})
 	if err != nil {
-		return fmt.Errorf("allocating a receive ring of %d bytes: %w", r.size, err)
+		return fmt.Errorf("allocating a receive ring of %d bytes: %w", r.size(), err)
 	}
 	return r.mapBlocks()
 }
 
 func (r *receiveRing) mapBlocks() (err error) {
-	r.mem, err = unix.Mmap(r.fd, 0, r.size/blockSize*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+	r.mem, err = unix.Mmap(r.fd, 0, r.size(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 	return os.NewSyscallError("mmap", err)
 }
 
@@ -266,8 +290,8 @@ func (r *receiveRing) isFinished() bool {
 	return atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER != 0
 }
 
-// readBlock delivers the new datagrams of the oldest block. If the kernel has finished
-// that block, readBlock returns it to the kernel and reports true.
+// readBlock delivers the new datagrams of the oldest block, and reports whether the kernel has finished that block. The
+// datagrams stay valid until release.
 func (r *receiveRing) readBlock() (finished bool) {
 	header, block := r.block(r.next)
 	finished = r.isFinished()
@@ -288,11 +312,18 @@ func (r *receiveRing) readBlock() (finished bool) {
 	}
 	header.read = at
 	if finished {
-		clear(block[firstFrame:end])
-		header.release()
 		r.next++
 	}
 	return finished
+}
+
+// release returns the blocks that were read completely to the kernel.
+func (r *receiveRing) release() {
+	for ; r.released < r.next; r.released++ {
+		header, block := r.block(r.released)
+		clear(block[firstFrame:header.Blk_len])
+		header.release()
+	}
 }
 
 // withheldBlock identifies the oldest block, by counting from 1, if it has frames that cannot be read until the kernel
@@ -335,20 +366,24 @@ func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 	// The UDP checksum needs no check if the card or the kernel has checked it, or if it was never computed.
 	verified := segment > 0 || h.Status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
 	a, end := arrivalOf(h), uint32(h.Mac)+h.Snaplen
-	var group *binding
+	var l *line
 	var data []byte
 	if r.tap != nil {
-		group, data = r.findTapped(frame[h.Mac:end], verified, &a)
+		l, data = r.findTapped(frame[h.Mac:end], verified, &a)
 	} else {
-		group, data = r.find(frame[h.Net:end], verified, &a)
+		l, data = r.find(frame[h.Net:end], verified, &a)
 	}
-	if group == nil {
+	if l == nil {
 		return
 	}
 	for ; segment > 0 && len(data) > segment; data = data[segment:] {
-		group.deliver(a, data[:segment])
+		r.pump.deliver(l, a, data[:segment])
 	}
-	group.deliver(a, data)
+	if len(data) > moldcast.MaxDatagram {
+		r.invalid.Add(1)
+		return
+	}
+	r.pump.deliver(l, a, data)
 }
 
 // arrivalOf returns the times of a frame. A frame has only one time. If that is the
@@ -361,81 +396,53 @@ func arrivalOf(h *unix.Tpacket3Hdr) arrival {
 	return arrival{stamp: stamp}
 }
 
-// find returns the group of an IP packet and its UDP payload, and sets the sender in a. The group is nil if the packet is
+// find returns the line of an IP packet and its UDP payload, and sets the sender in a. The line is nil if the packet is
 // invalid or not wanted.
-func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group *binding, data []byte) {
+func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (_ *line, data []byte) {
 	var p udpPacket
 	if !p.parse(ip, verified) {
 		r.invalid.Add(1)
 		return nil, nil
 	}
 	a.src = endpoint{packAddr(p.src), p.srcPort}
-	return r.groups[p.dst], p.data
+	return r.lineOf(p.dst, a.src.ip), p.data
 }
 
-var (
-	accept = bpf.RetConstant{Val: blockSize}
-	reject = bpf.RetConstant{}
-)
-
-// packetFilter accepts UDP packets for the groups on the interface with the given index.
-func packetFilter(index int, groups []destination) []bpf.Instruction {
-	// SKF_NET_OFF finds the IP header behind VLAN tags, too, but it is slower.
-	const skfNetOff = 0xfff00000
-	const etherTypeAt = 12
-	plain, tagged := loadDestination(etherHeader), loadDestination(skfNetOff)
-	return slices.Concat([]bpf.Instruction{
-		// Higher types are for other hosts, or for a VLAN without a device.
-		bpf.LoadExtension{Num: bpf.ExtType},
-		bpf.JumpIf{Cond: bpf.JumpLessOrEqual, Val: unix.PACKET_MULTICAST, SkipTrue: 1}, reject,
-		// Packets of a VLAN or a bond also appear on the underlying interface.
-		bpf.LoadExtension{Num: bpf.ExtInterfaceIndex},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(index), SkipTrue: 1}, reject,
-		bpf.LoadAbsolute{Off: etherTypeAt, Size: 2},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: uint8(len(tagged) + 1)},
-	}, tagged, []bpf.Instruction{bpf.Jump{Skip: uint32(len(plain))}}, plain, acceptOnly(groups))
+// A route remembers the line of a group and a sender.
+type route struct {
+	group  destination
+	sender packedAddr
+	line   *line
 }
 
-// loadDestination rejects a packet that is not UDP. It puts the port into X, and the
-// address into A and scratch word 0. The IP header is at the offset ip.
-func loadDestination(ip uint32) []bpf.Instruction {
-	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: ip + 9, Size: 1}, // the protocol
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, reject,
-		bpf.LoadMemShift{Off: ip},              // the length of the IP header
-		bpf.LoadIndirect{Off: ip + 2, Size: 2}, // the destination port after it
-		bpf.TAX{},
-		bpf.LoadAbsolute{Off: ip + 16, Size: 4}, // the destination address
-		bpf.StoreScratch{Src: bpf.RegA},
+// routeBits sets the size of receiveRing.routes.
+const routeBits = 12
+
+// lineOf returns the open line that accepts a sender on a group, or nil. With hundreds of groups, each step of the search would
+// miss the processor's cache, so the results are kept in one table.
+func (r *receiveRing) lineOf(group destination, sender packedAddr) *line {
+	const goldenRatio = 0x9e3779b9 // spreads consecutive addresses evenly
+	known := &r.routes[(group.addr+group.port<<8+uint32(sender))*goldenRatio>>(32-routeBits)]
+	if known.line != nil && known.group == group && known.sender == sender {
+		return known.line
 	}
+	b := r.groups[group]
+	if b == nil {
+		return nil
+	}
+	l := b.lineFor(sender.addr())
+	if l == nil || l.closed { // A UDP socket would not receive this sender either.
+		return nil
+	}
+	*known = route{group, sender, l}
+	r.hasRoutes = true
+	return l
 }
 
-// acceptOnly returns the end of a filter, which accepts a packet if loadDestination has found one of the groups. It
-// must be fast, because each ring of an interface examines each packet. So it sorts the groups, and bisects them.
-func acceptOnly(groups []destination) (program []bpf.Instruction) {
-	slices.SortFunc(groups, func(a, b destination) int { return cmp.Compare(a.addr, b.addr) })
-	const few = 8 // A lower half of fewer groups is not worth a branch.
-	isMiddle := func(g destination) bool { return g.addr == groups[len(groups)/2].addr }
-	if lower := slices.IndexFunc(groups, isMiddle); lower >= few {
-		below, above := acceptOnly(groups[:lower]), acceptOnly(groups[lower:])
-		choice := []bpf.Instruction{bpf.JumpIf{Cond: bpf.JumpLessThan, Val: groups[lower].addr, SkipTrue: 1}, bpf.Jump{Skip: uint32(len(below))}}
-		return slices.Concat(choice, below, above)
+// forgetRoutes must follow each change of the groups or their lines.
+func (r *receiveRing) forgetRoutes() {
+	if r.hasRoutes {
+		clear(r.routes[:])
+		r.hasRoutes = false
 	}
-	for _, g := range groups {
-		program = append(program,
-			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.addr, SkipFalse: 4},
-			bpf.TXA{},
-			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.port, SkipFalse: 1}, accept,
-			bpf.LoadScratch{Dst: bpf.RegA})
-	}
-	return append(program, reject)
-}
-
-// ownPacketsFilter is for the UDP sockets that hold the memberships of a ring. It
-// accepts only the looped copies of multicast that this host sends on a real
-// interface. A packet socket never receives those.
-var ownPacketsFilter = []bpf.Instruction{
-	bpf.LoadExtension{Num: bpf.ExtType},
-	bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.PACKET_LOOPBACK, SkipTrue: 1}, reject,
-	accept,
 }

@@ -36,16 +36,16 @@ func (r *receiveRing) bindTap(ifi *net.Interface) error {
 	)
 }
 
-// findTapped returns the group of a frame and its UDP payload, and sets the sender and the switch's time in a. The group is
+// findTapped returns the line of a frame and its UDP payload, and sets the sender and the switch's time in a. The line is
 // nil for other traffic. A damaged packet is counted only if it is for one of the groups. If verified is set, the
 // outer UDP checksum needs no check.
-func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group *binding, data []byte) {
+func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (_ *line, data []byte) {
 	p := &r.tap.packet
 	if !r.tap.decoder.DecodeEthernet(frame, a.stamp, verified, p) {
 		return nil, nil
 	}
-	group, isWanted := r.groups[destinationOf(p.Dst)]
-	if !isWanted {
+	group := destinationOf(p.Dst)
+	if r.groups[group] == nil {
 		return nil, nil
 	}
 	if p.Fault != dissect.Whole {
@@ -54,12 +54,12 @@ func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group
 	}
 	a.src = endpointOf(p.Src)
 	a.exact = cmp.Or(p.Exact, a.exact) // the switch's time, or the card's
-	return group, p.Payload
+	return r.lineOf(group, a.src.ip), p.Payload
 }
 
 // tapFilter rejects only frames that plainly hold no datagram for the groups, so that
 // other traffic takes no room in the ring. The decoder examines all others.
-func tapFilter(groups []destination) []bpf.Instruction {
+func tapFilter(groups []span) []bpf.Instruction {
 	const (
 		etherTypeAt  = 12
 		protocolAt   = etherHeader + 9
@@ -81,9 +81,6 @@ func tapFilter(groups []destination) []bpf.Instruction {
 		// A fragment may lack the port.
 		bpf.LoadAbsolute{Off: fragmentAt, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: fragmentBits, SkipTrue: 1}, accept,
-	}
-	if len(groups) > maxRingGroups { // The kernel limits the size of a filter.
-		return append(program, accept)
 	}
 	// loadDestination leaves the port in the register X, and the address in A and in the scratch word. acceptOnly expects
 	// them there, so A is restored after the test of the port.

@@ -188,7 +188,7 @@ func TestManyChannelsShareTheRingOfATap(t *testing.T) {
 	}
 	m := taptest.NewMirror(t)
 	var channels [][]ListenConfig
-	for n := range 2 * maxRingGroups {
+	for n := range 2 * groupsOfUnit {
 		channels = append(channels, []ListenConfig{tapLine(n)})
 	}
 	inboxes := openAll(t, Auto, channels...)

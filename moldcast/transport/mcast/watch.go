@@ -107,7 +107,7 @@ func watchFilter(index int, groups []netip.AddrPort) []bpf.Instruction {
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_OTHERHOST, SkipTrue: 1}, reject,
 		bpf.LoadExtension{Num: bpf.ExtInterfaceIndex},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(index), SkipTrue: 1}, reject,
-	}, loadDestination(0), acceptOnly(destinations))
+	}, loadDestination(0), acceptOnly(spansOf(destinations, len(destinations))))
 }
 
 // joinUnbound opens a socket that only holds a membership.
