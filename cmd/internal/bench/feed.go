@@ -33,6 +33,8 @@ const (
 // held in memory, so that reading it costs nothing during a measurement. Its messages are numbered from 1.
 type Feed struct {
 	Name     string
+	Framing  moldcast.Feed    // of its packets on the wire
+	Session  moldcast.Session // in those packets
 	Pieces   []moldcast.Piece // one for each packet
 	Messages int
 	Bytes    int // of the messages, with their length fields
@@ -63,7 +65,7 @@ func (f *Feed) Packet(i int) moldcast.Piece {
 // Generate returns n ITCH messages. A packet has perPacket of them on average, or as many as fit.
 func Generate(n int, perPacket float64) *Feed {
 	const midnight = moldcast.Stamp(1_473_724_800_000_000_000) // 2016-09-13 in UTC; a fixed date makes runs repeatable
-	f := &Feed{Name: "generated"}
+	f := &Feed{Name: "generated", Framing: moldcast.Feed{Name: moldcast.DefaultFeed}, Session: Session}
 	generator, random := itchgen.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
 	var framed []byte
 	for m, ok := generator.Next(); ok; {
@@ -148,6 +150,9 @@ func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) 
 		for _, packet := range packets {
 			if busiest.Feed.Parse(packet, &p) == nil && p.Kind == moldcast.Data {
 				f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
+				f.Pieces[len(f.Pieces)-1].Header = p.Header
+				f.Framing = busiest.Feed.Properties().Feed(p.Unit)
+				f.Session = p.Session
 			}
 		}
 	})

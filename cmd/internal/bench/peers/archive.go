@@ -16,11 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file has two parts of the comparison. "size" compares the size of an archive with compressed pcaps, and "files"
-// times the export and import of a pcap. The numbered goals are listed in main.go.
-//
-// moldtape builds a command line for an archive, and run executes it and returns its CPU time. s.add appends a row to the printed
-// table, with our figure in own and that of the compared tool in other.
+// This file compares the size of an archive with compressed pcaps.
 
 // These are the paths that writeArchive and export write.
 const archiveDir, pcapFile = "archive", "feed.pcap"
@@ -36,7 +32,7 @@ func export() time.Duration {
 	return run(moldtape(archiveDir, "export", "BENCH", "-o", pcapFile, "--group", group.String()))
 }
 
-// size measures goal 3, the size of an archive with all its files. It uses a generated feed, and real ones if the variable
+// size measures the size of an archive with all its files. It uses a generated feed, and real ones if the variable
 // MOLDTAPE_CORPUS names a directory of them. The limit of a row bounds our figure divided by that of the other tool.
 func (s *benchmark) size() {
 	feed := bench.Generate(s.scaled(200_000), medium.messages)
@@ -45,7 +41,7 @@ func (s *benchmark) size() {
 	n := float64(feed.Messages)
 	s.add(row{
 		figure: fmt.Sprintf("size on disk, bytes per message (%s)", medium.name), own: diskBytes(archiveDir) / n,
-		tool: "pcap with `zstd -3`", other: compressedBytes(must(os.ReadFile(pcapFile)), "zstd", "-3") / n, lowerIsBetter: true, goal: 3, limit: 0.4,
+		tool: "pcap with `zstd -3`", other: compressedBytes(must(os.ReadFile(pcapFile)), "zstd", "-3") / n, lowerIsBetter: true, limit: 0.4,
 	})
 	corpus := os.Getenv("MOLDTAPE_CORPUS")
 	if corpus == "" {
@@ -68,7 +64,7 @@ func (s *benchmark) sizeOfITCH(feed *bench.Feed) {
 	n := float64(feed.Messages)
 	s.add(row{
 		figure: fmt.Sprintf("the same for %s of real ITCH (%s)", term.Count(feed.Messages, "message"), feed.Name), own: diskBytes(archiveDir) / n,
-		tool: "the messages alone with `xz -9e`", other: compressedBytes(messages, "xz", "-9e") / n, lowerIsBetter: true, goal: 3, limit: 1,
+		tool: "the messages alone with `xz -9e`", other: compressedBytes(messages, "xz", "-9e") / n, lowerIsBetter: true, limit: 1,
 	})
 }
 
@@ -91,22 +87,4 @@ func diskBytes(path string) (total float64) {
 		return err
 	}))
 	return total
-}
-
-// files measures goal 7, the speed of export and import, for each number of messages per packet. The time of an import
-// includes its seal, which compresses the messages.
-func (s *benchmark) files() {
-	for _, p := range s.packings {
-		writeArchive(s.generate(p), s.scaled(2_000_000))
-		speeds := s.medians(func() []float64 {
-			defer os.RemoveAll("imported")
-			exportCPU := export()
-			importCPU := run(moldtape("imported", "import", pcapFile))
-			megabytes := diskBytes(pcapFile) / 1e6
-			return []float64{megabytes / exportCPU.Seconds(), megabytes / importCPU.Seconds()}
-		})[0] // of the only measurement
-		for i, command := range []string{"export", "import"} {
-			s.add(row{figure: fmt.Sprintf("`%s` of a pcap, MB/s per core (%s)", command, p.name), own: speeds[i], goal: 7, limit: 150})
-		}
-	}
 }

@@ -2,7 +2,11 @@ package main
 
 import (
 	"fmt"
-	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -10,123 +14,148 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
-// This file compares a capture with dumpcap and tcpdump: the highest packet rate that each records without loss, and its
-// CPU time per packet. A step is one run of one recorder at one rate. The numbered goals are listed in main.go.
-//
-// A benchmark is one run of this program. s.record runs a step, and s.add and s.notef add a row or a note to the table of
-// results. s.length is the duration of a step, and s.precision is the relative error at which the search for a rate stops.
+// This file compares a capture with tcpdump and dumpcap. A venue sends each packet on lines A and B, and every recorder has
+// joined both. Each recorder runs alone.
 
-// neverFull is a segment size that no step reaches, so that moldtape does not seal (compress) while it receives.
-const neverFull = "3GiB"
+const (
+	steadyRate = 150_000 // packets per second, on all lines together
+	plantSize  = 200     // channels
 
-// capture measures the loss-free rate (goal 1), the CPU time (goal 2), and the loss during a seal (goal 4). It does so for
-// each packing, which is a number of messages per packet.
+	// These are sizes of the ring, the buffer in the kernel from which a recorder reads its packets.
+	serviceRingMiB = 256  // for a steady rate
+	largestRingMiB = 1024 // holds a backlog
+)
+
+// A scene is what the venue sends.
+type scene struct {
+	name     string
+	feed     *bench.Feed
+	channels int
+}
+
+// captureGoals are the limits of a scene's ratios. 0 is none.
+type captureGoals struct{ toTcpdump, toDumpcap, uncompressed, kernel float64 }
+
+// capture measures the CPU time of a packet, and the highest rate.
 func (s *benchmark) capture() {
-	for _, p := range s.packings {
-		tx := newSender(s.generate(p))
-		easy := load{rate: s.compareRates(p, tx) / 2, length: s.length} // All recorders sustain it.
-		s.compareCPU(p, tx, easy)
-		sealing := s.record(moldtapeRecorder("4MiB"), tx, easy) // It seals during the step.
-		figure := fmt.Sprintf("packets lost while sealing, at %s packets/s (%s)", bench.Number(sealing.rate), p.name)
-		s.add(row{figure: figure, own: float64(sealing.lost), lowerIsBetter: true, goal: 4})
-		check(unix.Close(tx.fd))
+	itch := s.generate(small)
+	one, plant := scene{"ITCH", itch, 1}, scene{"200 channels", itch, plantSize}
+	ofOne := captureGoals{toTcpdump: 0.8, toDumpcap: 0.4, uncompressed: 1.7}
+	s.compareCPU(one, ofOne)
+	s.compareCPU(plant, captureGoals{toTcpdump: 2, uncompressed: 2.5, kernel: 1.5})
+	for _, path := range s.captureFiles {
+		const limit = 256 << 20
+		s.compareCPU(scene{filepath.Base(path), must(bench.ReadFile(path, nil, limit)), 1}, ofOne)
+	}
+	s.compareDrain(one)
+	s.compareDrain(plant)
+}
+
+// These are the figures of a steady run, in µs of CPU time for each packet on the wire.
+const (
+	uncompressed = iota // the recorder until the last packet is in its file, with its syncs
+	compressed          // the same, until all is compressed and on the disk
+	kernel              // the kernel's receiving
+	everything          // compressed and kernel
+)
+
+func (s *benchmark) compareCPU(sc scene, goals captureGoals) {
+	// A node that may have to request a gap reads its rings more often.
+	recorders := []recorder{moldtapeRecorder(serviceRingMiB), tcpdump(serviceRingMiB), moldtapeRecorder(serviceRingMiB, "--set=recovery=127.0.0.1:1")}
+	if goals.toDumpcap != 0 {
+		recorders = append(recorders, dumpcap(serviceRingMiB))
+	}
+	var measurements []func() []float64
+	for _, r := range recorders {
+		measurements = append(measurements, func() []float64 { return s.recordSteadily(r, sc) })
+	}
+	m := s.medians(measurements...)
+	own, ofTcpdump, requesting := m[0], m[1], m[2]
+	add := func(figure string, value float64, tool string, other, limit float64) {
+		s.add(row{figure: sc.name + ": " + figure, unit: " µs", own: value, tool: tool, other: other, lowerIsBetter: true, limit: limit})
+	}
+	const tool, withZstd = "`tcpdump`", " and `zstd -3`"
+	add("CPU time of a packet, with compression and the kernel's receiving", own[everything], tool+withZstd, ofTcpdump[everything], 0)
+	add("with compression", own[compressed], tool+withZstd, ofTcpdump[compressed], goals.toTcpdump)
+	if goals.toDumpcap != 0 {
+		add("with compression", own[compressed], "`dumpcap`"+withZstd, m[3][compressed], goals.toDumpcap)
+	}
+	add("before compression", own[uncompressed], tool, ofTcpdump[uncompressed], goals.uncompressed)
+	add("before compression, with a source of repairs", requesting[uncompressed], tool, ofTcpdump[uncompressed], 0)
+	add("the kernel's receiving", own[kernel], tool, ofTcpdump[kernel], goals.kernel)
+}
+
+// recordSteadily returns the figures of one run. The recorder has one core, and the venue the other.
+func (s *benchmark) recordSteadily(r recorder, sc scene) []float64 {
+	pinSelf(ownCore)
+	v := newVenue(sc)
+	defer unix.Close(v.tx.fd)
+	p, cleanUp := r.start(toolCore, v)
+	defer cleanUp()
+	began, kernelBegan := p.cpu(), kernelTime()
+	if rate := v.send(steadyRate, s.captureLength); rate < 0.98*steadyRate {
+		s.notef("With %s, the sender reached only %s packets/s.", sc.name, bench.Number(rate))
+	}
+	inKernel := kernelTime() - kernelBegan
+	p.waitUntilIdle()
+	recording := p.cpu() - began
+	p.stop(syscall.SIGINT) // This signal makes moldtape compress its journal.
+	total := p.cpu() - began + r.compress()
+	s.noteLoss(r, p, v, sc)
+	perPacket := func(d time.Duration) float64 { return 1e6 * d.Seconds() / float64(v.packets) }
+	return []float64{uncompressed: perPacket(recording), compressed: perPacket(total), kernel: perPacket(inKernel), everything: perPacket(total + inKernel)}
+}
+
+// kernelTime returns the time that all cores have spent in soft interrupts, where the kernel receives packets.
+func kernelTime() time.Duration {
+	const softirqField, tick = 7, 10 * time.Millisecond // see proc_stat(5)
+	return tick * time.Duration(must(strconv.Atoi(strings.Fields(string(must(os.ReadFile("/proc/stat"))))[softirqField])))
+}
+
+func (s *benchmark) noteLoss(r recorder, p *process, v *venue, sc scene) {
+	if lost := r.lost(p, v); lost != 0 {
+		s.notef("With %s, %s lost %.2g %% of the feed.", sc.name, r.name, 100*lost)
 	}
 }
 
-// A rateSearch finds the highest packet rate that a recorder sustains, by bisection. Its first step sends as fast as
-// possible, which gives the upper bound.
-type rateSearch struct {
-	low, high     float64 // the highest sustained rate, and the upper bound, which is infinite before the first step
-	senderLimited bool    // The recorder sustained the top speed of the sender.
+// compareDrain measures the highest rate. No sender of this machine reaches it, so the packets come from a full ring.
+func (s *benchmark) compareDrain(sc scene) {
+	m := s.medians(
+		func() []float64 { return s.drain(moldtapeRecorder(largestRingMiB), sc) },
+		func() []float64 { return s.drain(tcpdump(largestRingMiB), sc) })
+	s.add(row{figure: sc.name + ": packets/s from a full ring, on two cores", own: m[0][0], tool: "`tcpdump`", other: m[1][0], limit: 0.6})
 }
 
-// next returns the rate to try. The first one is infinite. While low is still far below high, an eighth of high
-// stands in for it.
-func (r *rateSearch) next() float64 { return (max(r.low, r.high/8) + r.high) / 2 }
-
-// update takes the outcome of trying next: the rate that was sent, and whether it was sustained.
-func (r *rateSearch) update(sent float64, sustained bool) {
-	tried := r.next()
-	switch {
-	case !sustained:
-		r.high = sent
-	case math.IsInf(tried, 1): // The first step was sustained, so the search is over.
-		*r = rateSearch{low: sent, high: sent, senderLimited: true}
-	case sent < 0.98*tried: // The sender fell behind, so higher rates cannot be shown.
-		r.low, r.high = max(r.low, sent), tried
-	default:
-		r.low = sent
-	}
-}
-
-func (r *rateSearch) done(precision float64) bool { return r.low >= (1-precision)*r.high }
-
-// compareRates finds the loss-free rate of each recorder, and returns the lowest.
-func (s *benchmark) compareRates(p packing, tx *sender) float64 {
-	const mostSteps = 10
-	recorders := []recorder{moldtapeRecorder(neverFull), dumpcap(), tcpdump(bufferMiB)}
-	searches := []rateSearch{{high: math.Inf(1)}, {high: math.Inf(1)}, {high: math.Inf(1)}}
-	for range mostSteps {
-		for i, r := range recorders {
-			if !searches[i].done(s.precision) {
-				searches[i].update(s.sustains(r, tx, load{searches[i].next(), s.length / 2}))
-			}
+// drain pauses a recorder while its ring fills. It returns the packets per second until the recorder writes no more.
+func (s *benchmark) drain(r recorder, sc scene) []float64 {
+	const quiet = time.Second // The recorder is done if it has not been busy for so long.
+	const leastBytes = 1e6    // It is busy if it writes so much more than an idle one.
+	const idleRate = 2e6      // An idle capture writes fewer bytes per second than this.
+	pinSelf(bothCores)
+	v := newVenue(sc)
+	defer unix.Close(v.tx.fd)
+	p, cleanUp := r.start(bothCores, v)
+	defer cleanUp()
+	v.burst(2 * len(v.channels)) // Each channel creates its recording, which is no part of the rate.
+	before := v.packets
+	p.waitUntilIdle()
+	check(p.cmd.Process.Signal(syscall.SIGSTOP))
+	v.burst(s.backlog)
+	written := p.counter("io", "wchar") // bytes
+	began := time.Now()
+	check(p.cmd.Process.Signal(syscall.SIGCONT))
+	var busy time.Duration // until it was last seen busy
+	for (busy == 0 || time.Since(began) < busy+quiet) && time.Since(began) < patience {
+		time.Sleep(10 * time.Millisecond)
+		idleBytes := idleRate * (time.Since(began) - busy).Seconds()
+		if now := p.counter("io", "wchar"); now > written+idleBytes+leastBytes {
+			written = now
+			busy = time.Since(began)
 		}
 	}
-	for i, r := range recorders {
-		if searches[i].low == 0 {
-			check(fmt.Errorf("%s loses packets even at %.0f packets/s", r.name, searches[i].high))
-		} else if searches[i].senderLimited {
-			s.notef("With %s, the sender limited the loss-free rate of %s.", p.name, r.name)
-		}
+	p.stop(syscall.SIGTERM)
+	if lost := r.lost(p, v); lost != 0 {
+		check(fmt.Errorf("%s lost %.2g %% of a backlog of %d packets", r.name, 100*lost, s.backlog))
 	}
-	own, figure := searches[0].low, fmt.Sprintf("capture without loss, packets/s (%s)", p.name)
-	s.add(row{figure: figure, own: own, tool: "`dumpcap`", other: searches[1].low, goal: 1, limit: 1})
-	s.add(row{figure: figure, own: own, tool: "`tcpdump`", other: searches[2].low, goal: 1, limit: 0.9})
-	return min(own, searches[1].low, searches[2].low)
-}
-
-// sustains reports whether a recorder loses nothing and keeps no backlog, which
-// would lead to a loss later. It tries twice, because other load can spoil one step.
-func (s *benchmark) sustains(r recorder, tx *sender, l load) (sent float64, ok bool) {
-	for try := 0; try < 2 && !ok; try++ {
-		result := s.record(r, tx, l)
-		sent = result.rate
-		ok = result.lost == 0 && result.backlog <= 250*time.Millisecond
-	}
-	return sent, ok
-}
-
-// compareCPU compares the CPU time per packet, without and with compression.
-func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
-	measurement := func(r recorder, seal bool) func() []float64 {
-		r.seal = seal
-		return func() []float64 {
-			result := s.record(r, tx, l)
-			if result.lost != 0 {
-				s.notef("With %s, %s lost %d packets in a measurement of CPU time.", p.name, r.name, result.lost)
-			}
-			return []float64{result.cpu}
-		}
-	}
-	own := moldtapeRecorder(neverFull)
-	const plain, compressed = false, true
-	measurements := []func() []float64{
-		measurement(own, plain), measurement(dumpcap(), plain), measurement(tcpdump(bufferMiB), plain),
-		measurement(dumpcap(), compressed), measurement(own, compressed),
-	}
-	m := s.medians(measurements...) // m[i][0] is the median result of measurement i.
-	ownCPU := m[0][0]
-	dumpcapCPU := m[1][0]
-	tcpdumpCPU := m[2][0]
-	dumpcapCompressedCPU, ownCompressedCPU := m[3][0], m[4][0]
-	limit := 1.0   // of our CPU time divided by that of dumpcap
-	if p == full { // Goal 2 allows more for full packets.
-		limit = 4
-	}
-	figure := fmt.Sprintf("CPU time of a capture per packet, without sealing (%s)", p.name)
-	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`dumpcap`", other: dumpcapCPU, lowerIsBetter: true, goal: 2, limit: limit})
-	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`tcpdump`", other: tcpdumpCPU, lowerIsBetter: true})
-	sealing := row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, lowerIsBetter: true}
-	s.add(sealing.beside("`dumpcap` and `zstd -3`", dumpcapCompressedCPU).withGoal(13, 1))
+	return []float64{float64(v.packets-before) / busy.Seconds()}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // This file times the commands that process a whole trading day of generated ITCH. The yardstick is zstd on the same file,
-// so that the goals in main.go hold on slow and on fast machines.
+// so that the goals hold on slow and on fast machines.
 
 // These are the paths of the generated day, and of the archive into which it is imported.
 const dayFile, dayArchive = "01052026.itch", "day"
@@ -40,7 +40,7 @@ var (
 	}
 )
 
-// day measures goal 9: each job stays within its limit, and is 1.7 times as fast on two cores as on one. Other load only adds
+// day measures whether each job stays within its limit, and is 1.7 times as fast on two cores as on one. Other load only adds
 // to a wall time, so each figure is the best of its runs.
 func (s *benchmark) day() {
 	writeDay(dayFile, s.dayLength)
@@ -66,9 +66,9 @@ func (s *benchmark) timeDayJob(job dayJob, zstd []string, leftovers string) {
 	}
 	s.add(row{
 		figure: "a trading day: " + job.figure, unit: " s", own: slices.Min(onTwo),
-		tool: "`zstd " + zstd[1] + "`", other: slices.Min(ofZstd), lowerIsBetter: true, goal: 9, limit: job.limit,
+		tool: "`zstd " + zstd[1] + "`", other: slices.Min(ofZstd), lowerIsBetter: true, limit: job.limit,
 	})
-	s.add(row{figure: "its gain from one core to two", own: slices.Min(onOne) / slices.Min(onTwo), goal: 9, limit: 1.7})
+	s.add(row{figure: "its gain from one core to two", own: slices.Min(onOne) / slices.Min(onTwo), limit: 1.7})
 }
 
 // wallTime runs a command, and returns the seconds until its end.

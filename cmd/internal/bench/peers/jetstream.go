@@ -14,54 +14,9 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
-// This file compares moldtape with NATS JetStream, a general message store: how fast each stores messages, and how fast
-// each answers requests for old ones. The numbered goals are listed in main.go.
-//
-// Each s.add adds a row to the table of results. Its limit is the goal's bound on own/other, or on own if no tool is compared.
-// s.scaled turns an amount for one second into that for a run, which lasts s.length.
+// This file compares moldtape with NATS JetStream, a general message store: how fast each answers requests for old messages.
 
-// store measures the speed of storing (goal 8), and that of sealing, which compresses what was stored (goal 4). The archive is
-// written by this process, which has one core. JetStream has one core and a client on another.
-func (s *benchmark) store() {
-	// The journal stays below the size at which a seal starts in the background.
-	messages := min(s.scaled(6_000_000), 16_000_000)
-	feed, fullFeed := s.generate(medium), s.generate(full) // 4 messages per packet, and full packets
-	ofMoldtape := func() []float64 {
-		x := writeArchive(feed, messages)
-		return append(storeCost(x.Messages, x.Time, x.CPU), storeCost(x.Messages, x.Time+x.SealTime, x.CPU+x.SealCPU)...)
-	}
-	ofJetStream := func() (figures []float64) {
-		withJetStream(nats.S2Compression, func(j jetStream) {
-			n := s.scaled(100_000)
-			start, startCPU := time.Now(), j.server.cpu()
-			j.publish(feed, n)
-			figures = storeCost(n, time.Since(start), j.server.cpu()-startCPU)
-		})
-		return figures
-	}
-	ofSealing := func() []float64 {
-		x := writeArchive(fullFeed, messages)
-		return []float64{float64(x.Bytes) / 1e6 / x.SealCPU.Seconds()}
-	}
-	m := s.medians(ofMoldtape, ofJetStream, ofSealing)
-	const tool = "NATS JetStream"
-	const perSecond, cpu = 0, 1 // the indexes in a result of storeCost
-	stored, sealed := m[0][:2], m[0][2:]
-	other := m[1]
-	sealingSpeed := m[2][0]
-	s.add(row{figure: "messages stored per second", own: stored[perSecond], tool: tool, other: other[perSecond], goal: 8, limit: 6})
-	s.add(row{figure: "messages stored and sealed per second", own: sealed[perSecond], tool: tool, other: other[perSecond]})
-	s.add(row{figure: "CPU time per stored message", unit: " µs", own: stored[cpu], tool: tool, other: other[cpu], lowerIsBetter: true, goal: 8, limit: 0.1})
-	s.add(row{figure: "the same with sealing", unit: " µs", own: sealed[cpu], tool: tool, other: other[cpu], lowerIsBetter: true})
-	s.add(row{figure: "sealing, MB/s of messages per core (full packets)", own: sealingSpeed, goal: 4, limit: 80})
-}
-
-// storeCost returns messages per second, and µs of CPU time per message.
-func storeCost(messages int, elapsed, cpu time.Duration) []float64 {
-	return []float64{float64(messages) / elapsed.Seconds(), cpu.Seconds() * 1e6 / float64(messages)}
-}
-
-// answer measures how many requests are answered per second (goal 5).
+// answer measures how many requests are answered per second.
 // Both servers hold the same messages, and have the same
 // number of requests in flight. Moldtape answers with a full packet, JetStream with one message.
 func (s *benchmark) answer() {
@@ -70,12 +25,12 @@ func (s *benchmark) answer() {
 	client := bench.Requester{Server: netip.MustParseAddrPort("127.0.0.1:27711"), Messages: feed.Messages}
 	argv := moldtape(archiveDir, "retransmit", "--listen", client.Server.String(), "--set", "rate_per_client=0", "--set", "rate_total=0")
 	defer serve(argv, moldtapeReady).kill()
-	withJetStream(nats.NoCompression, func(j jetStream) {
+	withJetStream(func(j jetStream) {
 		j.publish(feed, feed.Messages)
 		m := s.medians(
 			func() []float64 { return []float64{must(client.FromMemory(context.Background(), s.length)).Requests} },
 			func() []float64 { return []float64{j.get(feed.Messages, s.length)} })
-		s.add(row{figure: "requests answered per second, from memory", own: m[0][0], tool: "NATS JetStream, direct gets", other: m[1][0], goal: 5, limit: 2})
+		s.add(row{figure: "requests answered per second, from memory", own: m[0][0], tool: "NATS JetStream, direct gets", other: m[1][0], limit: 2})
 	})
 }
 
@@ -89,7 +44,7 @@ type jetStream struct {
 }
 
 // withJetStream runs a server with an empty stream on the tool's core, while use runs.
-func withJetStream(compression nats.StoreCompression, use func(jetStream)) {
+func withJetStream(use func(jetStream)) {
 	const dir = "jetstream"
 	defer os.RemoveAll(dir)
 	server := serve([]string{"nats-server", "--addr", "127.0.0.1", "--jetstream", "--store_dir", dir}, "Server is ready")
@@ -98,7 +53,7 @@ func withJetStream(compression nats.StoreCompression, use func(jetStream)) {
 	defer conn.Close()
 	stream := must(conn.JetStream(nats.PublishAsyncMaxPending(512), nats.MaxWait(patience)))
 	must(stream.AddStream(&nats.StreamConfig{
-		Name: streamName, Subjects: []string{subject}, Storage: nats.FileStorage, AllowDirect: true, Compression: compression,
+		Name: streamName, Subjects: []string{subject}, Storage: nats.FileStorage, AllowDirect: true,
 	}))
 	use(jetStream{server, conn, stream})
 }

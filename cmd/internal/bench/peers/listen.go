@@ -35,7 +35,6 @@ func (s *benchmark) listen() {
 				own: results[0][i], tool: "net.UDPConn", other: results[1][i],
 			}
 			if figure == "median" {
-				r.goal = 12
 				r.limit = 2
 			}
 			s.add(r)

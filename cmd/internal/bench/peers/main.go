@@ -5,28 +5,7 @@
 // The tools of a comparison take turns, and each figure is a median. A tool runs
 // on one core. This program runs on another, and is the sender or the client.
 //
-// The goals are:
-//
-//  1. A capture is loss-free at the packet rate of dumpcap, and at 0.9 of that of tcpdump.
-//  2. A capture needs at most the CPU time of dumpcap, or four times that for full packets.
-//  3. An archive has at most 0.4 of the size of a pcap with zstd -3. For real ITCH, it
-//     is no larger than the messages alone with xz -9e.
-//  4. A core seals 80 MB of messages per second, and a capture loses nothing meanwhile.
-//  5. Twice as many requests are answered from memory as by NATS JetStream.
-//  6. A replay has 1/1000 of the median lateness of tcpreplay, and 1/50 of its p99. It
-//     drifts by at most 0.05 %, and reaches 1.15 times the top speed.
-//  7. A core imports or exports 150 MB of a pcap per second.
-//  8. Six times as many messages are stored as by JetStream, each with a tenth of the CPU time.
-//  9. On two cores, each job on a trading day takes at most a few times as long as zstd on
-//     the same file; see dayJobs. It is 1.7 times as fast as on one core.
-//  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
-//  11. 200 channels cost little more than one channel with as many packets; see plantFigures.
-//  12. A message reaches the OnMessage of package listener in at most twice the time that a plain Go socket needs.
-//  13. On two cores, verify reads a .pcap.zst in 5 times the time of zstd -d, and cat prints its first line in twice that time.
-//     With sealing, a capture needs less CPU time than dumpcap and zstd.
-//  14. A replay of 200 channels starts from a bucket in at most twice the time that it needs from disk. A server of
-//     60 days of 26 channels starts with at most 335 requests.
-//  15. The nightly `evidence sign` and `backup` take at most 1.5 times as long after 60 days as in the first week.
+// A row with a limit has a goal, and the log says whether it is reached.
 package main
 
 import (
@@ -48,12 +27,10 @@ const sendInterface, receiveInterface = "tx0", "rx0"
 type effort struct {
 	runs      int           // of each tool
 	length    time.Duration // of one run; amounts of data grow with it
-	precision float64       // of a loss-free rate, as a fraction
-	packings  []packing
-	dayLength int // messages of a trading day
+	dayLength int           // messages of a trading day
 
-	plantRuns int           // replaces runs in the part "plant", which has many channels and long runs
-	longRun   time.Duration // of the capture that shows memory and sealing; 0 leaves it out
+	captureLength time.Duration // of a recording at a steady rate
+	backlog       int           // packets in a full ring
 }
 
 // A packing is a number of messages per packet.
@@ -65,32 +42,29 @@ type packing struct {
 var (
 	small  = packing{"1.35 messages per packet", 1.35} // as on Nasdaq and IEX
 	medium = packing{"4 messages per packet", 4}
-	full   = packing{"full packets", bench.FullPackets}
 
-	fullEffort = effort{
-		runs: 5, length: 3 * time.Second, precision: 0.03, packings: []packing{small, medium, full},
-		dayLength: 20_000_000, plantRuns: 3, longRun: 8 * time.Minute,
-	}
-	quickEffort = effort{runs: 3, length: time.Second, precision: 0.15, packings: []packing{small, full}, dayLength: 20_000_000, plantRuns: 1}
-	briefEffort = effort{runs: 1, length: 100 * time.Millisecond, precision: 0.5, packings: []packing{small, full}, dayLength: 200_000, plantRuns: 1}
+	fullEffort  = effort{runs: 5, length: 3 * time.Second, dayLength: 20_000_000, captureLength: 10 * time.Second, backlog: 4_000_000}
+	quickEffort = effort{runs: 3, length: time.Second, dayLength: 20_000_000, captureLength: 10 * time.Second, backlog: 4_000_000}
+	briefEffort = effort{runs: 1, length: 100 * time.Millisecond, dayLength: 200_000, captureLength: time.Second, backlog: 400_000}
 )
 
 // A benchmark is one run of this program. Each of its parts is a method that adds rows to the table.
 type benchmark struct {
 	effort
 	table
-	verbose  bool
-	duration time.Duration // of a long capture; 0 selects the default of its part
+	captureFiles []string // real feeds, which the part capture sends too
 }
 
 func main() {
 	log.SetFlags(log.Ltime)
 	s := &benchmark{effort: fullEffort}
-	flag.BoolVar(&s.verbose, "v", false, "log each step of a capture")
-	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
+	flag.BoolFunc("quick", "measure each figure three times, and not five", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
-	flag.DurationVar(&s.duration, "duration", 0, "the length of the long capture of plant and endurance")
-	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day, books and large; open has half of it")
+	flag.Func("capture-file", "also record the busiest stream of this capture file; may be repeated", func(path string) error {
+		s.captureFiles = append(s.captureFiles, path)
+		return nil
+	})
+	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day and large; open has half of it")
 	only := flag.String("only", "", "measure only this part")
 	receiver := flag.String("receive", "", "internal: be the receiver of this kind for the part listen")
 	flag.Parse()
@@ -101,17 +75,16 @@ func main() {
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	// These parts run by default, in this order. Endurance, service and large need --only.
-	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant", "bucket", "nightly"}
+	// These parts run by default, in this order. Large needs --only.
+	names := []string{"size", "capture", "answer", "replay", "plant", "listen", "day", "open", "snapshot", "nightly"}
 	parts := map[string]func(){
-		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
-		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
-		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large, "bucket": s.bucket, "nightly": s.nightly,
+		"size": s.size, "capture": s.capture, "answer": s.answer, "replay": s.replay, "plant": s.plant, "listen": s.listen,
+		"day": s.day, "open": s.open, "snapshot": s.snapshot, "nightly": s.nightly, "large": s.large,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {
-		log.Fatalf("--only %s: want endurance, service, large or one of %v", *only, names)
+		log.Fatalf("--only %s: want large or one of %v", *only, names)
 	}
 	var failures error
 	for _, name := range names {

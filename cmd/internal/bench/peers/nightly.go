@@ -46,7 +46,7 @@ type nightPlant struct {
 	hasLongSession bool // the first channel has one session for the last days, as CME has for a week
 }
 
-// nightly measures goal 15. Other load only adds to a wall time, so each figure is the best of its runs.
+// nightly compares the nightly jobs after 60 days with those of the first week. Other load only adds to a wall time, so each figure is the best of its runs.
 func (s *benchmark) nightly() {
 	pinSelf(bothCores)
 	defer removeAll("night*")
@@ -90,7 +90,7 @@ func (s *benchmark) timeNights(plants ...nightPlant) []nightTimes {
 // addNight compares a night with that of the young archive.
 func (s *benchmark) addNight(figure string, times, ofYoung []float64) {
 	r := row{figure: figure, unit: " s", own: slices.Min(times), lowerIsBetter: true}
-	s.add(r.beside("a night of week 1", slices.Min(ofYoung)).withGoal(15, 1.5))
+	s.add(r.beside("a night of week 1", slices.Min(ofYoung)).withLimit(1.5))
 }
 
 // recordPast records, signs and copies all days before the measured one.

@@ -17,7 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
-// This file measures goal 13: how long a user waits for a command that reads a compressed pcap of a trading day. Each packet has
+// This file measures how long a user waits for a command that reads a compressed pcap of a trading day. Each packet has
 // one message, which is the slowest case.
 
 const dayCapture, consoleAddress = "day.pcap.zst", "127.0.0.1:18080"
@@ -46,16 +46,8 @@ func (s *benchmark) open() {
 			own = append(own, job.wait())
 		}
 		r := row{figure: "a day as .pcap.zst: " + job.figure, unit: " s", own: slices.Min(own), lowerIsBetter: true}
-		s.add(r.beside("`zstd -d`", slices.Min(ofZstd)).withOpenGoal(job.limit))
+		s.add(r.beside("`zstd -d`", slices.Min(ofZstd)).withLimit(job.limit))
 	}
-}
-
-// withOpenGoal makes a row count towards goal 13, unless limit is 0.
-func (r row) withOpenGoal(limit float64) row {
-	if limit == 0 {
-		return r
-	}
-	return r.withGoal(13, limit)
 }
 
 func timeImport() float64 {

@@ -1,14 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"math"
 	"reflect"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -49,50 +45,6 @@ func TestMediansAreTakenPerMeasurementAndFigure(t *testing.T) {
 	}
 }
 
-func TestSearchFindsTheLossFreeRate(t *testing.T) {
-	const senderTop, precision = 400_000, 0.03
-	for _, capacity := range []float64{50_000, 390_000, 900_000} {
-		r := rateSearch{high: math.Inf(1)}
-		for i := 0; i < 10 && !r.done(precision); i++ {
-			sent := min(r.next(), senderTop)
-			r.update(sent, sent <= capacity)
-		}
-		want := min(capacity, senderTop)
-		if r.low > want || r.low < (1-precision)*want || r.senderLimited != (capacity > senderTop) {
-			t.Errorf("a capacity of %.0f gives %+v", capacity, r)
-		}
-	}
-}
-
-func TestAnswersHaveTheMessagesThatWereSent(t *testing.T) {
-	for _, c := range newVenue(&sender{feed: bench.Generate(100, small.messages)}, 7).channels {
-		var framed []byte
-		for range 300 { // The feed repeats several times.
-			framed = append(framed, c.nextPacket().framed...)
-		}
-		sent := moldcast.MessagesOf(framed, int(c.next-1))
-		for skipped := range sent.Len() {
-			request := moldcast.Request{Session: c.session, First: moldcast.Seq(1 + skipped), Count: uint16(1 + skipped%90)}
-			_, rest := sent.Split(skipped)
-			want, _ := rest.Split(rest.Fit(int(request.Count), answerSize-moldcast.HeaderSize))
-			got, err := moldcast.Parse(c.answer(nil, request))
-			if err != nil || !bytes.Equal(got.Msgs.Framed(), want.Framed()) {
-				t.Fatalf("%v: got %d messages and the error %v, want %d", request, got.Msgs.Len(), err, want.Len())
-			}
-		}
-	}
-}
-
-func TestSealingCountsOnlyTheJournalsThatAreSealed(t *testing.T) {
-	w := newCaptureMonitor()
-	for second, journals := range []string{"", "1", "1", "1 2", "1 2", "2", "2 3", "2 3", "2 3 4", "3 4", "3 4"} {
-		w.seeJournals(time.Duration(second)*time.Second, strings.Fields(journals))
-	}
-	if len(w.sealed) != 2 || w.sealedUntil != 6*time.Second || w.sealing != 5*time.Second {
-		t.Errorf("got %+v, want 2 journals of 6 s that were sealed in 5 s", w)
-	}
-}
-
 func TestRowsShowTheRatioAndMeetTheirGoal(t *testing.T) {
 	for _, test := range []struct {
 		row
@@ -102,7 +54,6 @@ func TestRowsShowTheRatioAndMeetTheirGoal(t *testing.T) {
 		{row{figure: "rate", own: 324_321, tool: "a", other: 346_000, limit: 1}, "| rate | 324,000 | a: 346,000 | 0.937 (worse) |", false},
 		{row{figure: "late", unit: " ms", own: 0.0225, tool: "b", other: 81, lowerIsBetter: true, limit: 0.001}, "| late | 0.0225 ms | b: 81 ms | 1/3,600 (better) |", true},
 		{row{figure: "MB/s", own: 149, limit: 150}, "| MB/s | 149 | – | – |", false},
-		{row{figure: "lost", lowerIsBetter: true}, "| lost | 0 | – | – |", true},
 	} {
 		if got := test.String(); got != test.want || test.row.reached() != test.reached {
 			t.Errorf("got %s (reached: %t), want %s", got, test.row.reached(), test.want)

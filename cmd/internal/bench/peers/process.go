@@ -97,10 +97,7 @@ func (p *process) find(pattern string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(string(must(os.ReadFile(p.output))))
 }
 
-// count returns the number that the group of pattern matches in the output. An empty pattern gives 0.
-func (p *process) count(pattern string) int { return int(p.number(pattern)) }
-
-// number is like count, but keeps the fraction.
+// number returns the number that the group of pattern matches in the output. An empty pattern gives 0.
 func (p *process) number(pattern string) float64 {
 	if pattern == "" {
 		return 0
@@ -174,9 +171,6 @@ func (p *process) tryCounter(file, name string) (float64, bool) {
 	}
 	return must(strconv.ParseFloat(strings.Fields(rest)[0], 64)), true
 }
-
-// megabytes returns the memory of the process without its files and rings.
-func (p *process) megabytes() float64 { return p.counter("status", "RssAnon") * 1024 / 1e6 }
 
 // waitUntilIdle waits until the process uses less than a fifth of a core during one window, but at most two seconds. It
 // returns how long the process was still busy. The window is also long enough for the kernel to hand over a partly filled

@@ -1,116 +1,129 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
-	"log"
-	"math"
+	"net"
 	"os"
+	"os/exec"
 	"strconv"
-	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// bufferMiB is the size of every recorder's packet buffer (ring) in the kernel.
-const bufferMiB = 32
+// A recorder writes to the directory "step", which lasts for one run.
+const (
+	nodeFile    = "step/node.yaml"
+	stepArchive = "step/archive"
+	stepCapture = "step/capture"
+)
 
-// A recorder is a tool that writes the packets of the group to disk: moldtape, dumpcap or tcpdump. It is described by its
-// command line and by the patterns that find its counters in its output, so that one function, record, measures all three.
+// A recorder is a tool that writes the packets of a venue to disk: moldtape, dumpcap or tcpdump.
 type recorder struct {
 	name  string
 	argv  []string
-	joins bool // It joins the group itself.
+	ready string // is a regular expression that appears in its output when it has begun to record
 
-	// These are regular expressions for its output.
-	ready                           string // appears when it has begun to record
-	received                        string // its group matches the number of packets
-	droppedPackets, droppedMessages string // their groups match what it has received but dropped; each may be empty
+	isMoldtape bool // It joins the groups and compresses by itself.
 
-	// With seal, the measurement includes compression. The tool is then stopped by SIGINT instead of SIGTERM, which makes
-	// moldtape seal (compress) its journal. For another tool, the command compress runs afterwards.
-	seal     bool
-	compress []string
+	// lost returns the share of the venue's feed that it has not recorded, after it has stopped.
+	lost func(*process, *venue) float64
 }
 
-// moldtapeRecorder seals in the background whenever its journal has segmentSize.
-func moldtapeRecorder(segmentSize string) recorder {
-	return recorder{
-		name: "moldtape", joins: true,
-		argv: moldtape("step/archive", "capture", "--line", group.String(), "--interface", receiveInterface,
-			"--segment-size", segmentSize, "--set", "rx=ring", "--set", fmt.Sprintf("rx_ring=%dMiB", bufferMiB)),
-		ready: moldtapeReady, received: `"packets":(\d+)`, droppedMessages: `"queue_dropped":(\d+)`,
-	}
+// moldtapeRecorder has the default settings, apart from its ring.
+func moldtapeRecorder(ringMiB int, flags ...string) recorder {
+	argv := moldtape(stepArchive, "capture", "--config", nodeFile, "--set=rx=ring", fmt.Sprintf("--set=rx_ring=%dMiB", ringMiB))
+	lost := func(_ *process, v *venue) float64 { return 1 - float64(storedMessages())/float64(v.messages) }
+	return recorder{name: "moldtape", argv: append(argv, flags...), ready: moldtapeReady, isMoldtape: true, lost: lost}
 }
 
-func dumpcap() recorder {
-	const file = "step/dumpcap.pcapng"
+var portFilter = fmt.Sprint("udp dst port ", group.Port())
+
+func dumpcap(ringMiB int) recorder {
 	return recorder{
 		name:  "`dumpcap`",
-		argv:  []string{"dumpcap", "-q", "-i", receiveInterface, "-B", strconv.Itoa(bufferMiB), "-w", file, "-f", groupFilter},
-		ready: `File: `, received: `Packets captured: (\d+)`,
-		compress: []string{"zstd", "-3", "-q", file},
+		argv:  []string{"dumpcap", "-q", "-i", receiveInterface, "-B", strconv.Itoa(ringMiB), "-w", stepCapture, "-f", portFilter},
+		ready: `File: `,
+		lost:  func(p *process, v *venue) float64 { return 1 - p.number(`Packets captured: (\d+)`)/float64(v.packets) },
 	}
 }
 
-// tcpdump does not read the last block of its ring after a signal. So that this is no loss, all packets that the kernel has
-// kept for it count as received.
+// tcpdump does not read the last block of its ring after a signal. So only what the kernel has dropped counts as lost.
 func tcpdump(ringMiB int) recorder {
 	return recorder{
-		name: "`tcpdump`",
-		argv: []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(ringMiB << 10), "-Z", "root",
-			"-w", "step/tcpdump.pcap", groupFilter},
-		ready: `listening on`, received: `(\d+) packets? received by filter`, droppedPackets: `(\d+) packets? dropped by kernel`,
+		name:  "`tcpdump`",
+		argv:  []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(ringMiB << 10), "-Z", "root", "-w", stepCapture, portFilter},
+		ready: `listening on`,
+		lost: func(p *process, v *venue) float64 {
+			return p.number(`(\d+) packets? dropped by kernel`) / float64(v.packets)
+		},
 	}
 }
 
-var groupFilter = fmt.Sprint("udp dst port ", group.Port())
-
-// A step is the result of sending one load to one recorder.
-type step struct {
-	rate    float64       // packets per second that were sent
-	lost    int           // packets
-	backlog time.Duration // how long the recorder worked after the last packet
-	cpu     float64       // µs per packet
-}
-
-// record starts a recorder, sends a load to it, and stops it.
-func (s *benchmark) record(r recorder, tx *sender, l load) step {
+// start returns when the recorder is ready for the lines of a venue. cleanUp kills it, and deletes its files.
+func (r recorder) start(cores string, v *venue) (_ *process, cleanUp func()) {
+	removeAll("step")
 	check(os.Mkdir("step", 0o700))
-	defer os.RemoveAll("step")
-	if !r.joins { // The kernel must do the same work for each tool.
-		defer joinSilently().Close()
+	var memberships []int
+	if r.isMoldtape {
+		writeNodeFile(v)
+	} else {
+		memberships = join(v)
 	}
-	p := serve(r.argv, r.ready)
-	defer p.kill()
-
-	// Reception is measured after a warm-up, when the tool has its memory. A seal covers all packets.
-	var warmPackets int
-	var warmCPU time.Duration
-	packets := tx.send(l, func(packets int) { warmPackets, warmCPU = packets, p.cpu() })
-	result := step{rate: float64(packets) / l.length.Seconds(), backlog: p.waitUntilIdle()}
-	receiveCPU, sealCPU := finish(r, p)
-	// Both terms are seconds per packet, and 1e6 turns them into µs.
-	result.cpu = 1e6 * ((receiveCPU-warmCPU).Seconds()/float64(packets-warmPackets) + sealCPU.Seconds()/float64(packets))
-	packetsPerMessage := float64(len(tx.feed.Pieces)) / float64(tx.feed.Messages)
-	notReceived := packets - p.count(r.received)
-	dropped := p.count(r.droppedPackets) + int(math.Ceil(float64(p.count(r.droppedMessages))*packetsPerMessage))
-	result.lost = notReceived + dropped
-	if s.verbose {
-		log.Printf("%s at %.0f packets/s: %d lost, backlog %v, %.2f µs", r.name, result.rate, result.lost, result.backlog, result.cpu)
+	p := start(cores, r.argv)
+	p.await(r.ready)
+	p.waitUntilIdle()
+	return p, func() {
+		p.kill()
+		for _, fd := range memberships {
+			unix.Close(fd)
+		}
+		removeAll("step")
 	}
-	return result
 }
 
-// finish stops a recorder. It returns the CPU time of receiving and that of sealing.
-func finish(r recorder, p *process) (receiving, sealing time.Duration) {
-	if !r.seal {
-		p.stop(syscall.SIGTERM)
-		return p.cpu(), 0
+// compress compresses the file of a recorder that has stopped, and syncs the result. It returns the CPU time of both.
+func (r recorder) compress() time.Duration {
+	if r.isMoldtape {
+		return 0
 	}
-	receiving = p.cpu()
-	p.stop(syscall.SIGINT)
-	sealing = p.cpu() - receiving
-	if r.compress != nil {
-		sealing += run(r.compress)
+	return run([]string{"zstd", "-3", "-q", stepCapture}) + run([]string{"sync", stepCapture + ".zst"})
+}
+
+// join joins the lines for a tool that only taps the interface, since no switch would send them otherwise. The sockets have no
+// port, which is the cheapest way for the kernel.
+func join(v *venue) (sockets []int) {
+	index := int32(must(net.InterfaceByName(receiveInterface)).Index)
+	for _, c := range v.channels {
+		fd := must(unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0))
+		sockets = append(sockets, fd)
+		for _, line := range c.lines {
+			check(unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, &unix.IPMreqn{Multiaddr: line.As4(), Ifindex: index}))
+		}
 	}
-	return receiving, sealing
+	return sockets
+}
+
+func writeNodeFile(v *venue) {
+	text := []byte("channels:\n")
+	for _, c := range v.channels {
+		text = fmt.Appendf(text, "  - name: %s\n    feed: %s\n    lines:\n", c.name, v.feed.Framing.Name)
+		for _, line := range c.lines {
+			text = fmt.Appendf(text, "      - %v:%d,interface=%s,source=%v\n", line, group.Port(), receiveInterface, senderAddr)
+		}
+	}
+	check(os.WriteFile(nodeFile, text, 0o600))
+}
+
+func storedMessages() (messages int) {
+	argv := moldtape(stepArchive, "sessions", "--json")
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stderr = os.Stderr
+	var recordings []struct{ Messages int }
+	check(json.Unmarshal(must(cmd.Output()), &recordings))
+	for _, r := range recordings {
+		messages += r.Messages
+	}
+	return messages
 }

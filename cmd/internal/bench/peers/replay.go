@@ -15,13 +15,13 @@ import (
 )
 
 // This file compares a replay with tcpreplay: how exactly each keeps the recorded times, and its top speed. The times come
-// from tcpdump at the other end of the link, so neither tool judges itself. The limits are goal 6 in main.go.
+// from tcpdump at the other end of the link, so neither tool judges itself.
 //
 // s.medians runs the two tools in turns, and returns for each the medians of its figures. s.add appends a row to the printed
 // table. The limit of a row applies to our value divided by that of the other tool, or to our value if it names no tool.
 // s.scaled multiplies an amount by the length of a run in seconds.
 
-// replay measures goal 6. Both tools send the same packets as raw frames over the veth pair, and may use both cores.
+// replay measures the lateness and the top speed. Both tools send the same packets as raw frames over the veth pair, and may use both cores.
 func (s *benchmark) replay() {
 	pinSelf(bothCores)
 	const tool = "`tcpreplay`"
@@ -36,9 +36,9 @@ func (s *benchmark) replay() {
 	ours, theirs := m[0], m[1]
 	duration := 4 * s.length // 40,000 packets for each second of s.length, at 10,000 per second
 	figure := fmt.Sprintf("median lateness of packets in a replay of %g s", duration.Seconds())
-	s.add(row{figure: figure, unit: " ms", own: ours[median], tool: tool, other: theirs[median], lowerIsBetter: true, goal: 6, limit: 0.001})
-	s.add(row{figure: "the same, p99", unit: " ms", own: ours[p99], tool: tool, other: theirs[p99], lowerIsBetter: true, goal: 6, limit: 0.02})
-	s.add(row{figure: "drift of that replay", unit: " %", own: ours[drift], lowerIsBetter: true, goal: 6, limit: 0.05})
+	s.add(row{figure: figure, unit: " ms", own: ours[median], tool: tool, other: theirs[median], lowerIsBetter: true, limit: 0.001})
+	s.add(row{figure: "the same, p99", unit: " ms", own: ours[p99], tool: tool, other: theirs[p99], lowerIsBetter: true, limit: 0.02})
+	s.add(row{figure: "drift of that replay", unit: " %", own: ours[drift], lowerIsBetter: true, limit: 0.05})
 
 	n := len(prepareReplay(s.scaled(300_000)).Pieces)
 	m = s.medians(
@@ -46,7 +46,7 @@ func (s *benchmark) replay() {
 		func() []float64 {
 			return topSpeed([]string{"tcpreplay", "-q", "-K", "-t", "-i", sendInterface, pcapFile}, n)
 		})
-	s.add(row{figure: "top speed of a replay, packets/s", own: m[0][0], tool: "`tcpreplay -K -t`", other: m[1][0], goal: 6, limit: 1.15})
+	s.add(row{figure: "top speed of a replay, packets/s", own: m[0][0], tool: "`tcpreplay -K -t`", other: m[1][0], limit: 1.15})
 }
 
 // prepareReplay writes an archive and a pcap of n packets at 10,000 packets per second.
@@ -79,7 +79,7 @@ func prepareReplay(n int) *bench.Feed {
 // observe runs a replay of feed while tcpdump records when its packets arrive. It returns the figures of lateness.
 func observe(argv []string, feed *bench.Feed) []float64 {
 	const file = "observed.pcap"
-	withMessages := groupFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // the message count: no heartbeat, no End of Session
+	withMessages := portFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // the message count: no heartbeat, no End of Session
 	observer := serve([]string{"tcpdump", "-i", receiveInterface, "-n", "-p", "--time-stamp-precision=nano", "-s", "512", "-B", "65536",
 		"-Z", "root", "-c", strconv.Itoa(len(feed.Pieces)), "-w", file, withMessages}, "listening on")
 	defer observer.kill()

@@ -13,7 +13,7 @@ import (
 )
 
 // This file measures how soon a client of GLIMPSE, Nasdaq's snapshot service, gets the open orders, and whether serving
-// them delays a running replay. Goal 10 of main.go demands the first message within 2 s.
+// them delays a running replay.
 //
 // moldtape builds a command line for an archive, and run and start execute it. s.medians repeats some measurements in turns,
 // and returns the medians of the figures of each. s.add appends a row to the printed table, with our figure in own.
@@ -31,7 +31,7 @@ const (
 	snapshotFigures // the length of the result
 )
 
-// snapshot measures goal 10, late in a trading day. The first replay is not measured. It stores checkpoints of the order books,
+// snapshot measures that late in a trading day. The first replay is not measured. It stores checkpoints of the order books,
 // so that a snapshot need not apply the day from its start.
 func (s *benchmark) snapshot() {
 	writeDay(dayFile, s.dayLength)
@@ -62,12 +62,12 @@ func (s *benchmark) snapshot() {
 	afterStart := got[2]
 	lateBeside := duringReplay[snapshotFigures:]
 	s.notef("A snapshot has %.0f orders.", duringReplay[orderCount])
-	s.add(row{figure: "GLIMPSE during a replay: first message", unit: " s", own: duringReplay[untilFirst], lowerIsBetter: true, goal: 10, limit: 2})
+	s.add(row{figure: "GLIMPSE during a replay: first message", unit: " s", own: duringReplay[untilFirst], lowerIsBetter: true, limit: 2})
 	s.add(row{figure: "last message", unit: " s", own: duringReplay[untilLast]})
 	for i, name := range []string{"median", "p99"} {
 		s.add(row{figure: name + " lateness of that replay", unit: " ms", own: 1e3 * lateBeside[i], tool: "without a snapshot", other: 1e3 * lateAlone[i], lowerIsBetter: true})
 	}
-	s.add(row{figure: "GLIMPSE just after the start of `retransmit`: first message", unit: " s", own: afterStart[untilFirst], lowerIsBetter: true, goal: 10, limit: 2})
+	s.add(row{figure: "GLIMPSE just after the start of `retransmit`: first message", unit: " s", own: afterStart[untilFirst], lowerIsBetter: true, limit: 2})
 }
 
 func startServer(argv []string) *process {

@@ -8,8 +8,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
-// This file collects the results of the comparison, and prints them as one Markdown table. A row may belong to one of the
-// numbered goals in main.go.
+// This file collects the results of the comparison, and prints them as one Markdown table.
 
 // A row compares one figure of moldtape with that of a known tool.
 type row struct {
@@ -19,8 +18,7 @@ type row struct {
 	other         float64 // the value of the tool
 	lowerIsBetter bool
 
-	goal  int     // its number; 0 if the row only informs
-	limit float64 // of own/other, or of own if there is no tool
+	limit float64 // is the goal for own/other, or for own if there is no tool; with 0, the row only informs
 }
 
 // reached reports whether the row meets its goal.
@@ -62,10 +60,10 @@ type table struct {
 // add keeps a row, and logs it with the verdict on its goal.
 func (t *table) add(r row) {
 	t.rows = append(t.rows, r)
-	if r.goal == 0 {
+	if r.limit == 0 {
 		log.Print(r)
 	} else {
-		log.Printf("%v goal %d, limit %g, reached: %t", r, r.goal, r.limit, r.reached())
+		log.Printf("%v goal %g, reached: %t", r, r.limit, r.reached())
 	}
 }
 
@@ -91,9 +89,8 @@ func (r row) beside(tool string, other float64) row {
 	return r
 }
 
-// withGoal makes a row count towards a goal, with a limit.
-func (r row) withGoal(goal int, limit float64) row {
-	r.goal = goal
+// withLimit gives a row a goal.
+func (r row) withLimit(limit float64) row {
 	r.limit = limit
 	return r
 }

@@ -1,8 +1,8 @@
 package main
 
 import (
+	"encoding/binary"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"net/netip"
 	"runtime"
@@ -13,63 +13,45 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A venue simulates an exchange for the measurements with many channels. It sends MoldUDP64 channels, each on two redundant
-// lines, and can lose packets on purpose. Its rates count the packets of both lines. One goroutine sends and answers
-// requests, so nothing is locked.
+// A venue simulates an exchange. It sends some channels, each on two redundant lines. Its rates count the packets of both lines.
 type venue struct {
 	tx       *sender
+	feed     *bench.Feed
 	random   *rand.Rand
 	channels []*channel
-	packets  int // so far, on both lines, with the lost ones
+	datagram []byte
+	packets  int // so far, on both lines
 	messages int // so far, each counted once
-
-	loss   float64        // the share of each line's packets that is lost; half of those are lost on the other line too
-	server *requestServer // may be nil
 }
 
-// A channel repeats the generated feed endlessly, and each channel begins at another packet of it. So it can compute the
-// answer to any request, and need not store what it has sent.
+// A channel repeats the venue's feed endlessly, with numbers that continue. Each channel begins at another packet of it.
 type channel struct {
 	name     string
-	session  moldcast.Session
 	lines    [2]netip.Addr
-	feed     *bench.Feed
-	skipped  moldcast.Seq // messages of the feed before the channel's first one
+	encoder  *feed.Encoder
 	position int          // of the next packet in the feed
 	next     moldcast.Seq // the number of the channel's next message
-
-	lostFrom moldcast.Seq // begins a gap that no packet has revealed yet, or is 0
-	gaps     []gap        // revealed, and not requested yet
 }
 
-// A gap is a loss on both lines. A receiver can notice it only when the next packet of the channel reveals it.
-type gap struct {
-	first    moldcast.Seq
-	revealed time.Time
-}
-
-func newVenue(tx *sender, channels int) *venue {
-	v := &venue{tx: tx, random: rand.New(rand.NewPCG(1, 2))}
-	for i := range channels {
-		c := &channel{name: fmt.Sprint("c", i), session: must(moldcast.ParseSession(fmt.Sprint("PLANT", i))), feed: tx.feed, next: 1}
-		c.position = i * len(c.feed.Pieces) / channels
-		c.skipped = c.feed.Packet(c.position).First - 1
+// newVenue returns a venue that has sent nothing. The caller closes the socket of its sender.
+func newVenue(sc scene) *venue {
+	v := &venue{tx: newSender(), feed: sc.feed, random: rand.New(rand.NewPCG(1, 2))}
+	for i := range sc.channels {
+		c := &channel{name: fmt.Sprint("c", i), position: i * len(sc.feed.Pieces) / sc.channels, next: 1}
+		session := sc.feed.Session
+		if sc.channels > 1 {
+			session = must(moldcast.ParseSession(fmt.Sprint("PLANT", i)))
+		}
+		c.encoder = must(feed.NewEncoder(sc.feed.Framing, session))
 		for line := range c.lines {
 			c.lines[line] = netip.AddrFrom4([4]byte{239, byte(1 + line), byte(i >> 8), byte(i)})
 		}
 		v.channels = append(v.channels, c)
 	}
 	return v
-}
-
-func (c *channel) nextPacket() packet {
-	messages := c.feed.Packet(c.position).Msgs
-	p := packet{c.session, c.next, uint16(messages.Len()), messages.Framed()}
-	c.position++
-	c.next += moldcast.Seq(p.count)
-	return p
 }
 
 // queueNext queues a packet of a random channel on both lines. At the start, it goes through the channels in order, so
@@ -80,29 +62,19 @@ func (v *venue) queueNext() {
 		i = v.random.IntN(len(v.channels))
 	}
 	c := v.channels[i]
-	p := c.nextPacket()
-	v.packets += 2
-	v.messages += int(p.count)
-	lines := c.lines[:]
-	switch chance := v.random.Float64(); {
-	case chance < 0.5*v.loss: // lost on both lines
-		c.lostFrom = moldcast.MinNonZero(c.lostFrom, p.first)
-		return
-	case chance < v.loss: // lost on the second line
-		lines = lines[:1]
-	case chance < 1.5*v.loss: // lost on the first line
-		lines = lines[1:]
+	p := v.feed.Packet(c.position)
+	p.First = c.next
+	c.position++
+	c.next = p.Range().Next
+	v.datagram = c.encoder.Append(v.datagram[:0], &p)
+	if v.feed.Framing.Name == feed.CMEName { // Its message is the whole datagram, which begins with the number.
+		binary.LittleEndian.PutUint32(v.datagram, uint32(p.First))
 	}
-	if c.lostFrom != 0 {
-		// This packet reveals a gap, and the time until its request is measured. So it is sent alone and at once.
-		v.tx.flush()
-		defer v.tx.flush()
-		c.gaps = append(c.gaps, gap{c.lostFrom, time.Now()})
-		c.lostFrom = 0
+	for _, line := range c.lines {
+		v.tx.queue(line, v.datagram)
 	}
-	for _, line := range lines {
-		v.tx.queue(line, p)
-	}
+	v.packets += len(c.lines)
+	v.messages += p.Msgs.Len()
 }
 
 // burst sends packets at top speed.
@@ -113,39 +85,14 @@ func (v *venue) burst(packets int) {
 	v.tx.flush()
 }
 
-// send sends a load and answers requests. It calls tick ten times a second.
-// It returns the rate that it has reached.
-func (v *venue) send(l load, tick func(elapsed time.Duration)) float64 {
+// send sends so many packets per second for some time, and returns the rate that it has reached.
+func (v *venue) send(rate float64, length time.Duration) float64 {
 	runtime.GC()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // A collection would delay packets, and there is little garbage.
 	before := v.packets
-	var nextTick time.Duration
-	for start, elapsed := time.Now(), time.Duration(0); elapsed < l.length; elapsed = time.Since(start) {
-		if elapsed >= nextTick {
-			tick(elapsed)
-			nextTick = elapsed + 100*time.Millisecond
-		}
-		due := before + int(l.rate*elapsed.Seconds()) - v.packets
-		const longestBurst = 4 * batchSize // Requests are answered between two bursts.
-		v.burst(min(due, longestBurst))
-		if v.server != nil {
-			v.server.answerSome()
-		}
-		if due < longestBurst {
-			// The capture may need this core. time.Sleep would take a millisecond.
-			_ = unix.Nanosleep(&unix.Timespec{Nsec: 50_000}, nil) // A signal only shortens it.
-		}
+	for start, elapsed := time.Now(), time.Duration(0); elapsed < length; elapsed = time.Since(start) {
+		v.burst(before + int(rate*elapsed.Seconds()) - v.packets)
+		_ = unix.Nanosleep(&unix.Timespec{Nsec: 50_000}, nil) // time.Sleep would take a millisecond. A signal only shortens it.
 	}
-	return float64(v.packets-before) / l.length.Seconds()
-}
-
-// end sends an End of Session on every line.
-func (v *venue) end() {
-	const endOfSession = math.MaxUint16 // in place of the number of messages
-	for _, c := range v.channels {
-		for _, line := range c.lines {
-			v.tx.queue(line, packet{session: c.session, first: c.next, count: endOfSession})
-		}
-	}
-	v.tx.flush()
+	return float64(v.packets-before) / length.Seconds()
 }
