@@ -86,7 +86,7 @@ type Channel struct {
 	strays       atomic.Uint64 // the arbiter's counter at the last review
 	splitAt      atomic.Int64  // when a take began that a slower line has not reached yet, or 0; see awaitSlowLines
 	isRecovering atomic.Bool   // a recovery stream was delivering at the last review
-	isCreating   atomic.Bool   // Run waits until the disk has created a recording
+	isCreating   atomic.Bool   // a turn has stepped aside until the disk has created a recording
 
 	// These describe the end of Run. If a reload replaces the channel, the new one continues from watchEnd and handover.
 	watchEnd moldcast.Stamp

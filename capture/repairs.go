@@ -54,10 +54,10 @@ type repairConn struct {
 // nothing is the reply of a method without a result. An unnamed bool is the argument of one that needs none.
 type nothing = struct{}
 
-// mayReadDisk is for compare.Messages. A repairConn compares outside the loop of the channel, so it may wait.
+// mayReadDisk is for compare.Messages. A repairConn compares outside the turns of the channel, so it may wait.
 const mayReadDisk = true
 
-// withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
+// withTake runs use in a turn of the channel, so that a change cannot fall between two steps of the arbiter.
 func (r *repairConn) withTake(use func(t *merge.Take)) error {
 	isOpen := false
 	hasRun := r.channel.receiver.Do(r.ctx, func() {

@@ -24,7 +24,7 @@ import (
 // Status is a snapshot of a channel, for the command status, the metrics and the console. It is an element of "channels" in
 // /status and in the stopped event, so its JSON is a stable interface.
 //
-// The loop of the channel takes the snapshot between two batches. What is slow to count is added afterwards; see withCounts.
+// A turn of the channel takes the snapshot between two batches. What is slow to count is added afterwards; see withCounts.
 type Status struct {
 	Channel    string                 `json:"channel"`
 	Feed       feed.Properties        `json:"feed"`
@@ -238,7 +238,7 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 		c.applyRules(c.clock.Now())
 		*st = c.status(measured)
 	}
-	if c.receiver.Do(ctx, snapshot) { // Do runs it in the loop of the channel.
+	if c.receiver.Do(ctx, snapshot) { // Do runs it in a turn of the channel.
 		return st.withCounts(), nil
 	}
 	select {
@@ -270,7 +270,7 @@ func (s *Status) becomeStopped(err error) {
 }
 
 // withCounts adds the segments and holes of each take. They still change after Run,
-// and counting very many holes in the loop of the channel would delay its packets.
+// and counting very many holes in a turn of the channel would delay the packets.
 func (s Status) withCounts() Status {
 	s.Sessions = slices.Clone(s.Sessions)
 	s.LineCopies = slices.Clone(s.LineCopies)

@@ -85,7 +85,7 @@ func (a *Archive) AwaitRoom(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// SyncSoon makes the writer sync what was appended so far, without waiting for Options.Sync. It returns at once. A capture calls
+// SyncSoon makes the writer sync what was appended so far, if that is due within DefaultSync. It returns at once. A capture calls
 // it after packets that have waited in a ring, because their time counts from their arrival.
 func (a *Archive) SyncSoon() { background.Signal(a.writer.syncWanted) }
 

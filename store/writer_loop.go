@@ -40,8 +40,8 @@ type flushRequest struct {
 //	0 ms    a packet wakes the idle loop, which writes it at once, and syncs if the last sync is 50 ms ago
 //	50 ms   it writes what has arrived meanwhile, syncs again (Options.Sync), and the durable watermarks move
 //
-// A flush, Archive.SyncSoon or 512 KiB of waiting bytes, ends a pause early. The journal is finished and passed to the sealer when it is large
-// or old enough, when a session has ended, or when the disk has just become full.
+// A flush, Archive.SyncSoon or 512 KiB of waiting bytes end a pause early. The journal is finished and passed to the sealer when
+// it is large or old enough, when a session has ended, or when the disk has just become full.
 //
 // While the disk is full, no record can be written. The loop then keeps the slots (the headers of the journal) up to date,
 // which needs no new space. So a reader learns which messages are lost, even if the process is killed. Any other error of a
@@ -59,7 +59,7 @@ type writeLoop struct {
 	lastEnd  time.Time      // when the end of a session has last finished a journal
 	readings clockReadings
 
-	isSyncWanted bool // Archive.SyncSoon has caused this step.
+	syncsEarly time.Duration // by so much, if Archive.SyncSoon has caused this step
 
 	batch   []*Recording    // the recordings that this step has taken from the queue
 	records []record.Record // what collect has returned for one of them
@@ -92,7 +92,7 @@ func (loop *writeLoop) repeatSteps() error {
 		select {
 		case <-wake:
 		case <-loop.syncWanted:
-			loop.isSyncWanted = true
+			loop.syncsEarly = DefaultSync
 		case <-timer.C:
 		case request := <-loop.requests:
 			loop.flushes = append(loop.flushes, request)
@@ -136,7 +136,7 @@ func (loop *writeLoop) step() error {
 		// There is nothing to sync.
 	case finish || loop.journalIsFull() || time.Since(j.began) >= loop.tuned.Load().SegmentTime:
 		err = loop.finishJournal()
-	case j.file.Unsynced() && (elapsed >= loop.tuned.Load().Sync || len(loop.flushes) > 0 || loop.isSyncWanted):
+	case j.file.Unsynced() && (elapsed+loop.syncsEarly >= loop.tuned.Load().Sync || len(loop.flushes) > 0):
 		err = loop.sync()
 	case j.file.SlotUnsynced() && elapsed >= max(loop.tuned.Load().Sync, idleEvery):
 		// Only the slot that was written after the last sync is left. That is less urgent than messages.
@@ -145,7 +145,7 @@ func (loop *writeLoop) step() error {
 	if err != nil {
 		return err
 	}
-	loop.isSyncWanted = false
+	loop.syncsEarly = 0
 	loop.answerFlushes(nil)
 	return nil
 }

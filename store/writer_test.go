@@ -55,6 +55,28 @@ func TestChannelsShareOneSync(t *testing.T) {
 	})
 }
 
+func TestSyncSoonKeepsALongerInterval(t *testing.T) {
+	for interval, want := range map[time.Duration]int{store.DefaultSync: 44, time.Second: 2} {
+		d := NewDisk()
+		d.Options.Sync = interval
+		Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+			r.Start(1)
+			Check(a.Flush(Ctx))
+			syncs := 0
+			for q := Seq(1); q <= 44; q++ {
+				Pass(45 * time.Millisecond)
+				before := durable(r)
+				Fill(r, q, q+1)
+				a.SyncSoon()
+				if Pass(0); durable(r) > before {
+					syncs++
+				}
+			}
+			Equal(t, fmt.Sprint("syncs in 2 s with ", interval), syncs, want)
+		})
+	}
+}
+
 func TestBatchStoresOnlyWhatIsNew(t *testing.T) {
 	write := func(r *store.Recording) {
 		Fill(r, 4, 6)

@@ -302,6 +302,9 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram, batcher *arb
 func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram, batcher *arbiter.Batcher) {
 	isCopied := r.LineCopies != nil && r.parseCopy(d) // A malformed datagram is copied too.
 	err := r.cfg.Framing.Parse(d.Data, &r.packet.Packet)
+	if err != nil {
+		r.packet.Packet = feed.Packet{} // It may still point to an earlier datagram.
+	}
 	r.isOffering = true
 	if isCopied {
 		r.LineCopies.Offer(now, &r.copied)

@@ -70,11 +70,9 @@ func (o *outbox) add(req fill.Request, to netip.AddrPort) {
 }
 
 func (o *outbox) send(s mcast.Socket) {
-	if len(o.datagrams) > 0 {
-		// Package gap repeats a request that the system refuses, like a lost one.
-		_, _ = s.WriteBatch(o.datagrams)
-		o.bytes, o.datagrams = o.bytes[:0], o.datagrams[:0]
-	}
+	// Package gap repeats a request that the system refuses, like a lost one.
+	_, _ = s.WriteBatch(o.datagrams)
+	o.bytes, o.datagrams = o.bytes[:0], o.datagrams[:0]
 }
 
 // serverAt returns the index of the server with that address, or -1. Some

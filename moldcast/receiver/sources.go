@@ -206,7 +206,10 @@ func (s *Sources) Send(now moldcast.Instant, requests []fill.Request) {
 			s.consumer.Finish(now, req, gap.Deferred) // The source is busy. The request is repeated, and counts as no try.
 		}
 	}
-	s.outbox.send(s.cfg.Requests)
+	if len(s.outbox.datagrams) > 0 {
+		s.inbox.StepAside() // A send waits while the socket's buffer is full.
+		s.outbox.send(s.cfg.Requests)
+	}
 }
 
 // RunCalls runs the functions that Do and Post have queued, and repeats the answers that wait for the disk.

@@ -150,7 +150,7 @@ type Node struct {
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
-	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring for each 64 groups of an interface. The default is 32MiB, or 256MiB in a systemd service."`
+	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The memory that an interface's receive ring gets for each 64 groups. The default is 32MiB, or 256MiB in a systemd service."`
 	AckKey     string        `name:"ack_key" guards:"server" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
 

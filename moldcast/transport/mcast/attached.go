@@ -34,7 +34,8 @@ func (a *attached) move(read func([]Datagram) (int, error)) bool {
 		const isUnknownSender = false // An attached socket accepts every sender.
 		a.line.pushDatagram(&a.batch[i], isUnknownSender)
 	}
-	if a.line.publish() {
+	if n > 0 {
+		a.line.publish()
 		a.line.inbox.notify()
 	}
 	if err != nil {

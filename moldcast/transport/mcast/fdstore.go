@@ -170,7 +170,7 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 
 // adopt takes the place of open for a ring of the previous process. It continues at the first frame that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
-	r.fd = fd
+	r.setFD(fd)
 	r.kept = true
 	if !r.boundTo(ifi.Index) {
 		return errors.New("its interface was created again")

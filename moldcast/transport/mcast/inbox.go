@@ -131,7 +131,6 @@ func (in *Inbox) Pop() *Datagram {
 	if queued == nil {
 		d.set(from.listed[0].arrival, from.listed[0].data)
 		from.listed = from.listed[1:]
-		from.poppedListed++
 		return d
 	}
 	if queued.isUnknownSender { // No line of its socket accepts that sender.

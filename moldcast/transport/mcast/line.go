@@ -19,15 +19,14 @@ type line struct {
 
 	// The mutex of its pump guards these.
 	listed        []listed // what is left of them
-	arrived       int      // counts the datagrams that the current pass has found in the rings
+	arrived       int      // counts the datagrams that the current round has found in the rings
 	isTouched     bool     // it is in pump.touched
 	closed        bool     // set by Inbox.Close
 	wantsHandOver bool
-	prefetched    byte   // keeps the compiler from removing prefetch
-	poppedListed  uint64 // counts the datagrams that were never queued
+	prefetched    byte // keeps the compiler from removing prefetch
 
 	queue
-	inPlace atomic.Uint64 // a copy of poppedListed for other goroutines
+	inPlace atomic.Uint64 // counts the datagrams that were popped without being queued
 
 	// The mutex of its pump guards these too.
 	keepAlives uint64    // the value of Inbox.keepAlives that watchReceiver saw last
@@ -71,6 +70,10 @@ func (l *line) prefetch() {
 
 // queueListed copies the listed datagrams that were not popped into the queue.
 func (l *line) queueListed() {
+	if l.arrived > 0 {
+		l.inPlace.Add(uint64(l.arrived - len(l.listed)))
+		l.arrived = 0
+	}
 	if len(l.listed) == 0 {
 		return
 	}

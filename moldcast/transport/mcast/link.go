@@ -52,11 +52,13 @@ func (l *link) start(p *pump) {
 			if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
-			p.locked(func() {
-				if !p.stopped {
-					l.update(p, changes)
-				}
-			})
+			needsJoin := changes.wentDown || !l.joined
+			if needsJoin {
+				p.locked(func() { l.update(p, changes) })
+			}
+			if l.joined && (needsJoin || changes.hasAddress) {
+				p.followAddress(l.ifi)
+			}
 		}
 	})
 }
@@ -90,8 +92,8 @@ func (l *link) await() (changes linkChanges, err error) {
 
 // update leaves or joins the groups of p if the interface has changed.
 func (l *link) update(p *pump, changes linkChanges) {
-	if changes.hasAddress {
-		p.followAddress(l.ifi)
+	if p.stopped {
+		return
 	}
 	if changes.wentDown && l.joined {
 		p.leave(l.ifi)
@@ -111,7 +113,6 @@ func (l *link) update(p *pump, changes linkChanges) {
 		l.log.Warn("interface is up, but its lines cannot be opened: retrying", "interface", ifi.Name, "err", err)
 		return
 	}
-	p.followAddress(ifi)
 	l.joined = true
 	l.log.Info("interface is back: its lines are received again", "interface", ifi.Name)
 }

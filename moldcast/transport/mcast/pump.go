@@ -27,6 +27,7 @@ type pump struct {
 	epoll     int
 	isRunning bool        // The Loop has it. The mutex of the Hub guards this.
 	isBehind  atomic.Bool // the last round has left datagrams in the kernel
+	following sync.Mutex  // held by followAddress, so that the newest address wins
 
 	mu       sync.Mutex // held while datagrams are between the kernel and the queues, and so for a whole round
 	bindings []*binding
@@ -104,6 +105,7 @@ func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, 
 // has called endRound.
 func (p *pump) readRound(now time.Time, o *outlook) {
 	if p.stopped {
+		p.isBehind.Store(false)
 		return
 	}
 	// The decoder of a tap reuses its memory for reassembled fragments.
@@ -141,7 +143,6 @@ func (p *pump) listByLine() {
 		l.publish()
 		l.listed = free[:0:l.arrived]
 		free = free[l.arrived:]
-		l.arrived = 0
 	}
 	for i := range p.found {
 		f := &p.found[i]
@@ -154,7 +155,6 @@ func (p *pump) listByLine() {
 func (p *pump) endRound() {
 	for _, l := range p.touched {
 		l.queueListed()
-		l.inPlace.Store(l.poppedListed)
 	}
 	for _, ring := range p.rings {
 		ring.release()
@@ -220,7 +220,8 @@ func (p *pump) holdsBack(b *binding) bool {
 	return false
 }
 
-// readRing reads at most blocksPerPass blocks. It rarely checks for full queues, because that visits every line of the ring.
+// readRing reads at most blocksPerPass blocks. It checks for full queues only while memory is scarce, because that
+// visits every line of the ring.
 func (p *pump) readRing(r *receiveRing) {
 	if r.blocks() == 0 { // The ring is closed.
 		return
@@ -357,13 +358,17 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 	return err
 }
 
-// followAddress adapts the sockets of the rings to the present address of an interface.
+// followAddress adapts the sockets of the rings to the present address of an interface. It looks that up while the Loop reads.
 func (p *pump) followAddress(ifi *net.Interface) {
 	if p.backend != RingBackend {
 		return
 	}
+	p.following.Lock()
+	defer p.following.Unlock()
 	host := lookupOwnAddresses(ifi)
-	for _, b := range p.sockets {
-		b.conn.admitOwnPackets(ifi, host)
-	}
+	p.locked(func() {
+		for _, b := range p.sockets {
+			b.conn.admitOwnPackets(ifi, host)
+		}
+	})
 }

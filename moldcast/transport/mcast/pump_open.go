@@ -221,7 +221,7 @@ func (p *pump) openBindings(inherited inheritance) error {
 	for _, b := range opened {
 		p.locked(func() { b.becomeOpen(ifi) })
 	}
-	p.locked(func() { p.followAddress(ifi) })
+	p.followAddress(ifi)
 	return nil
 }
 

@@ -143,7 +143,7 @@ type queue struct {
 	read, write                cursor
 
 	// isReceiverAlive lets the queue exceed its share instead of dropping. The producer sets it while the consumer has
-	// not stalled. The excess is small, because the producer then stops reading after its current round.
+	// not stalled. The excess is at most one round, because the producer then stops reading.
 	isReceiverAlive bool
 
 	pool   *pool
@@ -183,15 +183,8 @@ func (q *queue) pushDatagram(d *Datagram, isUnknownSender bool) {
 	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src)}, d.Data, isUnknownSender)
 }
 
-// publish shows the pushed datagrams to the consumer. It reports whether there
-// were any.
-func (q *queue) publish() bool {
-	if q.published.Load() == q.pushed {
-		return false
-	}
-	q.published.Store(q.pushed)
-	return true
-}
+// publish shows the pushed datagrams to the consumer.
+func (q *queue) publish() { q.published.Store(q.pushed) }
 
 // len returns the number of published datagrams that were not popped yet.
 func (q *queue) len() uint64 {

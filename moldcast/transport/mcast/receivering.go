@@ -75,7 +75,7 @@ type receiveRing struct {
 
 	invalid, readErrors atomic.Uint64
 
-	mu      sync.Mutex // guards dropped, and changes of fd
+	mu      sync.Mutex // guards dropped, and changes of fd; turns take it, so it is never held for long
 	fd      int
 	kept    bool // an FDStore owns fd and passes it to the next process, so close leaves it open
 	dropped uint64
@@ -151,13 +151,12 @@ func (r *receiveRing) remove(b *binding) {
 }
 
 // open starts to receive on ifi. The caller closes r after an error, too.
-func (r *receiveRing) open(ifi *net.Interface) (err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.fd, err = packetSocket()
+func (r *receiveRing) open(ifi *net.Interface) error {
+	fd, err := packetSocket()
 	if err != nil {
 		return err
 	}
+	r.setFD(fd)
 	r.next = 0
 	r.released = 0
 	err = errors.Join(
@@ -233,14 +232,20 @@ func (r *receiveRing) mapBlocks() (err error) {
 
 func (r *receiveRing) close() {
 	r.Counters() // Read the kernel's final count of drops while fd is valid.
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	fd := r.fd
+	r.setFD(-1)
 	_ = unix.Munmap(r.mem) // fails only if nothing is mapped
 	if !r.kept {
-		unix.Close(r.fd)
+		unix.Close(fd)
 	}
 	r.kept = false
-	r.mem, r.fd = nil, -1
+	r.mem = nil
+}
+
+func (r *receiveRing) setFD(fd int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.fd = fd
 }
 
 // boundTo reports whether r is open on the interface with the given index.

@@ -26,7 +26,7 @@ func (s *benchmark) answer() {
 	argv := moldtape(archiveDir, "retransmit", "--listen", client.Server.String(), "--set", "rate_per_client=0", "--set", "rate_total=0")
 	defer serve(argv, moldtapeReady).kill()
 	withJetStream(func(j jetStream) {
-		j.publish(feed, feed.Messages)
+		j.publish(feed)
 		m := s.medians(
 			func() []float64 { return []float64{must(client.FromMemory(context.Background(), s.length)).Requests} },
 			func() []float64 { return []float64{j.get(feed.Messages, s.length)} })
@@ -58,9 +58,9 @@ func withJetStream(use func(jetStream)) {
 	use(jetStream{server, conn, stream})
 }
 
-// publish publishes at least n messages of a feed one by one, and waits until all are stored.
-func (j jetStream) publish(feed *bench.Feed, n int) {
-	for i := 0; n > 0; i++ {
+// publish publishes the messages of a feed one by one, and waits until all are stored.
+func (j jetStream) publish(feed *bench.Feed) {
+	for i, n := 0, feed.Messages; n > 0; i++ {
 		for messages := feed.Packet(i).Msgs; messages.Len() > 0; n-- {
 			must(j.stream.PublishAsync(subject, messages.Next(), nats.StallWait(patience)))
 		}

@@ -97,11 +97,8 @@ func (p *process) find(pattern string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(string(must(os.ReadFile(p.output))))
 }
 
-// number returns the number that the group of pattern matches in the output. An empty pattern gives 0.
+// number returns the number that the group of pattern matches in the output.
 func (p *process) number(pattern string) float64 {
-	if pattern == "" {
-		return 0
-	}
 	match := p.find(pattern)
 	if match == nil {
 		p.fail(fmt.Errorf("its output lacks %s", pattern))
@@ -172,10 +169,9 @@ func (p *process) tryCounter(file, name string) (float64, bool) {
 	return must(strconv.ParseFloat(strings.Fields(rest)[0], 64)), true
 }
 
-// waitUntilIdle waits until the process uses less than a fifth of a core during one window, but at most two seconds. It
-// returns how long the process was still busy. The window is also long enough for the kernel to hand over a partly filled
-// block of a packet ring.
-func (p *process) waitUntilIdle() time.Duration {
+// waitUntilIdle waits until the process uses less than a fifth of a core during one window, but at most two seconds. The
+// window is also long enough for the kernel to hand over a partly filled block of a packet ring.
+func (p *process) waitUntilIdle() {
 	const window, longest = 300 * time.Millisecond, 2 * time.Second
 	start := time.Now()
 	busyUntil, used := start, p.cpu()
@@ -186,5 +182,4 @@ func (p *process) waitUntilIdle() time.Duration {
 			used = now
 		}
 	}
-	return busyUntil.Sub(start)
 }
