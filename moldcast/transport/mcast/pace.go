@@ -10,7 +10,14 @@ const (
 	idleRingWait = 4 * time.Millisecond
 )
 
-// fastestFeed is the rate in bytes per second at which a ring may fill at most half during a Delay. It is 10 Gbit/s.
+// A turn on one packet costs nearly as much as one on ten, because the channel's state has left the processor's cache. So many
+// busy channels wait longer, up to a limit that keeps their requests prompt.
+const (
+	waitPerBusyLine = 25 * time.Microsecond
+	longestBusyWait = 8 * time.Millisecond
+)
+
+// fastestFeed is the rate in bytes per second at which a ring may fill at most half during a wait. It is 10 Gbit/s.
 const fastestFeed = 1.25e9
 
 // A Delay lets datagrams accumulate in the receive rings of a busy Loop. That saves CPU time, because there are fewer wake-ups,
@@ -35,17 +42,19 @@ func (p *pace) next(now time.Time, o *outlook) time.Duration {
 	if o.smallestRing == 0 {
 		return longestWait
 	}
-	p.hasRead = p.hasRead || o.hasReadRing
+	p.hasRead = p.hasRead || o.busyLines > 0
 	if p.Longest > 0 && p.hasRead && !now.Before(p.endsAt) {
 		p.Ended()
 		p.hasRead = false
 		p.endsAt = now.Add(p.Longest)
 	}
-	if delay := time.Until(p.endsAt); delay > 0 {
-		return min(delay, time.Duration(float64(o.smallestRing/2)/fastestFeed*float64(time.Second)))
+	wait := time.Until(p.endsAt)
+	switch {
+	case wait > 0:
+	case o.busyLines > 0:
+		wait = min(max(busyRingWait, time.Duration(o.busyLines)*waitPerBusyLine), longestBusyWait)
+	default:
+		wait = idleRingWait
 	}
-	if o.hasReadRing {
-		return busyRingWait
-	}
-	return idleRingWait
+	return min(wait, time.Duration(float64(o.smallestRing/2)/fastestFeed*float64(time.Second)))
 }

@@ -121,15 +121,15 @@ func (p *pump) readRound(now time.Time, o *outlook) {
 	p.isBehind.Store(p.pass.hasMore || p.pass.isHeld)
 	o.hasMore = o.hasMore || p.pass.hasMore
 	o.isHeld = o.isHeld || p.pass.isHeld
-	hasRead := len(p.touched) > 0
 	switch {
 	case p.backend == RingBackend:
+		o.busyLines += len(p.touched)
 		for _, ring := range p.rings {
-			o.addRing(ring.size(), hasRead)
+			o.addRing(ring.size())
 		}
 	case !p.pass.isHeld: // A socket with datagrams would end the wait at once.
 		o.addSockets(p.epoll)
-		if hasRead && !p.config.IsPrompt {
+		if len(p.touched) > 0 && !p.config.IsPrompt {
 			o.pause = max(o.pause, udpPause+time.Duration(len(p.sockets))*pausePerSocket)
 		}
 	}

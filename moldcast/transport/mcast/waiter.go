@@ -28,8 +28,8 @@ type outlook struct {
 	hasMore bool // The kernel holds more datagrams.
 	isHeld  bool // Datagrams may wait in the kernel, but cannot be read now.
 
-	smallestRing int  // in bytes; 0 if there is no ring
-	hasReadRing  bool // An interface with rings has delivered a datagram.
+	smallestRing int // in bytes; 0 if there is no ring
+	busyLines    int // have got a datagram on an interface with rings
 
 	pause  time.Duration // for which the sockets without a ring are left alone
 	polled []unix.PollFd // become readable when such a socket has a datagram
@@ -38,10 +38,7 @@ type outlook struct {
 func (o *outlook) reset() { *o = outlook{polled: o.polled[:0]} }
 
 // addRing notes a ring with its size.
-func (o *outlook) addRing(size int, hasRead bool) {
-	o.smallestRing = min(size, cmp.Or(o.smallestRing, size))
-	o.hasReadRing = o.hasReadRing || hasRead
-}
+func (o *outlook) addRing(size int) { o.smallestRing = min(size, cmp.Or(o.smallestRing, size)) }
 
 // addSockets notes an interface whose sockets an epoll descriptor watches.
 func (o *outlook) addSockets(epoll int) {
