@@ -70,7 +70,8 @@ func (s *benchmark) compareCPU(sc scene, goals captureGoals) {
 		measurements = append(measurements, func() []float64 { return s.recordSteadily(r, sc) })
 	}
 	m := s.medians(measurements...)
-	own, ofTcpdump, requesting := m[0], m[1], m[2]
+	own, ofTcpdump := m[0], m[1]
+	requesting := m[2]
 	add := func(figure string, value float64, tool string, other, limit float64) {
 		s.add(row{figure: sc.name + ": " + figure, unit: " µs", own: value, tool: tool, other: other, lowerIsBetter: true, limit: limit})
 	}
@@ -81,7 +82,7 @@ func (s *benchmark) compareCPU(sc scene, goals captureGoals) {
 		add("with compression", own[compressed], "`dumpcap`"+withZstd, m[3][compressed], goals.toDumpcap)
 	}
 	add("before compression", own[uncompressed], tool, ofTcpdump[uncompressed], goals.uncompressed)
-	add("before compression, with a source of repairs", requesting[uncompressed], tool, ofTcpdump[uncompressed], 0)
+	add("before compression, with `recovery`", requesting[uncompressed], tool, ofTcpdump[uncompressed], 0)
 	add("the kernel's receiving", own[kernel], tool, ofTcpdump[kernel], goals.kernel)
 }
 
