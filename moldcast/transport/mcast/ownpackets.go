@@ -65,6 +65,7 @@ func (s *Conn) admitOwnPackets(ifi *net.Interface, host ownAddresses) {
 	const anyPort = 0
 	via := &unix.IPMreqn{Ifindex: int32(ifi.Index)} // Without it, the group would need a route.
 	_ = unix.SetsockoptIPMreqn(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, via)
+	_ = setOption(s.fd, unix.IPPROTO_IP, unix.IP_TRANSPARENT, 1) // The socket keeps its first source address, which may be deleted.
 	if !peer.IsValid() || unix.Connect(s.fd, &unix.SockaddrInet4{Addr: peer.As4(), Port: anyPort}) != nil {
 		s.admitAll() // The filter still keeps the packets of the ring out.
 	}

@@ -192,8 +192,11 @@ func (r *receiveRing) setFilter(ifi *net.Interface) error {
 		if r.tap != nil {
 			program = tapFilter(spans)
 		}
-		if limit <= 1 || fitsTwice(program) {
+		if fitsTwice(program) {
 			return attachFilter(r.fd, program)
+		}
+		if limit <= 1 {
+			return errors.New("the filter of a receive ring does not fit; raise the sysctl net.core.optmem_max")
 		}
 	}
 }

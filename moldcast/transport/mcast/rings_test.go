@@ -79,7 +79,6 @@ func TestRingLineReceivesThisHostFromItsAddress(t *testing.T) {
 		return
 	}
 	cable(t)
-	ip(t, "addr add 10.78.0.2/24 dev vb")
 	usual := ListenConfig{Addr: address("239.77.0.1", 0), Interface: "vb"}
 	named := ListenConfig{Addr: address("239.77.0.2", 0), Interface: "vb", Senders: []netip.Addr{netip.MustParseAddr("10.78.0.2")}}
 	in := open(t, RingBackend, usual, named)
@@ -95,12 +94,21 @@ func TestRingLineReceivesThisHostFromItsAddress(t *testing.T) {
 		})
 	}
 	receives(0, "10.77.0.2")
+	ip(t, "addr add 10.78.0.2/24 dev vb")
 	receives(0, "10.78.0.2")
 	receives(1, "10.78.0.2")
 	for _, command := range strings.Split("addr flush dev vb,addr add 10.79.0.2/24 dev vb", ",") {
 		ip(t, command)
 	}
 	receives(0, "10.79.0.2")
+	eventually(t, "a packet from the wire without an error", func() bool {
+		before := udpInErrors(t)
+		frame := udpFrame{src: address("10.79.0.9", 1), dst: in.Line(0).Addr, payload: []byte("x")}
+		inject(t, "va").send([][]byte{frame.bytes()})
+		for !bytes.Equal(pop(t, in).Data, frame.payload) {
+		}
+		return udpInErrors(t) == before
+	})
 	ip(t, "addr add 10.79.0.3/24 dev vb")
 	receives(0, "10.79.0.3")
 }
