@@ -33,11 +33,14 @@ const (
 // held in memory, so that reading it costs nothing during a measurement. Its messages are numbered from 1.
 type Feed struct {
 	Name     string
-	Framing  moldcast.Feed    // of its packets on the wire
-	Session  moldcast.Session // in those packets
 	Pieces   []moldcast.Piece // one for each packet
 	Messages int
 	Bytes    int // of the messages, with their length fields
+
+	// These describe the packets on the wire.
+	Framing moldcast.Feed
+	Session moldcast.Session
+	Headers []moldcast.Header // one for each packet of a capture file; else nil
 }
 
 // add appends a copy of a packet of n framed messages.
@@ -150,7 +153,7 @@ func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) 
 		for _, packet := range packets {
 			if busiest.Feed.Parse(packet, &p) == nil && p.Kind == moldcast.Data {
 				f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
-				f.Pieces[len(f.Pieces)-1].Header = p.Header
+				f.Headers = append(f.Headers, p.Header)
 				f.Framing = busiest.Feed.Properties().Feed(p.Unit)
 				f.Session = p.Session
 			}

@@ -64,6 +64,9 @@ func (v *venue) queueNext() {
 	c := v.channels[i]
 	p := v.feed.Packet(c.position)
 	p.First = c.next
+	if headers := v.feed.Headers; headers != nil {
+		p.Header = headers[c.position%len(headers)]
+	}
 	c.position++
 	c.next = p.Range().Next
 	v.datagram = c.encoder.Append(v.datagram[:0], &p)
