@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -97,9 +96,8 @@ func TestRingLineReceivesThisHostFromItsAddress(t *testing.T) {
 	ip(t, "addr add 10.78.0.2/24 dev vb")
 	receives(0, "10.78.0.2")
 	receives(1, "10.78.0.2")
-	for _, command := range strings.Split("addr flush dev vb,addr add 10.79.0.2/24 dev vb", ",") {
-		ip(t, command)
-	}
+	ip(t, "addr flush dev vb")
+	ip(t, "addr add 10.79.0.2/24 dev vb")
 	receives(0, "10.79.0.2")
 	eventually(t, "a packet from the wire without an error", func() bool {
 		before := udpInErrors(t)
