@@ -168,7 +168,7 @@ func (c check) diagnoseLines() string {
 }
 
 func (c check) diagnosisOf(line int) string {
-	c.receiver.StepAside() // The diagnosis asks the kernel about its interfaces, which can take long.
+	c.receiver.StepAside() // The diagnosis looks up the interfaces, which can take long.
 	info := c.inbox.Line(line)
 	return fmt.Sprintf("%v: %s", Line{Addr: info.Addr, Interface: info.Interface}, c.inbox.Diagnose(line))
 }

@@ -36,7 +36,7 @@ type Inbox struct {
 	err        atomic.Pointer[error]
 
 	loop   *Loop
-	left   chan bool // tells Serve that a turn has left the Loop, and whether the receiver goes on
+	left   chan bool // gets a value when a turn has left the Loop: whether the receiver goes on
 	pool   *pool
 	wake   chan struct{} // ends a wait; it has capacity 1
 	kicked atomic.Bool
@@ -268,7 +268,7 @@ func (in *Inbox) Dropped(number int) (dropped uint64) {
 			continue
 		}
 		shared := l.state.Load().shared
-		if ring, isRing := shared.source.(*receiveRing); isRing && in.worker != nil { // The round has just asked the kernel.
+		if ring, isRing := shared.source.(*receiveRing); isRing && in.worker != nil { // The round has just fetched its drops.
 			dropped = shared.offset.KernelDropped + ring.reported().KernelDropped
 		} else {
 			dropped = shared.value().KernelDropped

@@ -173,7 +173,7 @@ func (l *Loop) beginRound() bool {
 }
 
 // read reads one interface, and keeps its pump locked until the end of the round. It skips a pump that is being changed,
-// because opening a ring or asking a failing card can take long.
+// because opening a ring or looking up a failing card can take long.
 func (l *Loop) read(p *pump) {
 	if !p.mu.TryLock() {
 		l.outlook.isHeld = true

@@ -34,7 +34,7 @@ import (
 // A binding is created with its first line, opened by connect, and deleted when its last line is removed. It is in use while
 // b.lines has a line that is not closed. It has no socket while it is unused, or after a failure until connect succeeds.
 //
-// p.isRunning says that the Loop has the pump. p.stopped tells it to read nothing more, because the pump closes or has
+// p.isRunning says that the Loop has the pump. p.stopped says that nothing more is read, because the pump closes or has
 // handed its sockets over to the next process. b.disconnect(err) closes the socket of a binding, and keeps err as the reason.
 
 func newPump(h *Hub, c ListenConfig) *pump {

@@ -269,7 +269,7 @@ func (r *receiveRing) Counters() Counters {
 	return r.reported()
 }
 
-// reported returns the totals without asking the kernel.
+// reported returns the totals without a system call.
 func (r *receiveRing) reported() Counters {
 	r.mu.Lock()
 	defer r.mu.Unlock()
