@@ -119,9 +119,11 @@ func TestNoChannelDelaysAnother(t *testing.T) {
 		})
 		release := sync.OnceFunc(func() { close(disk) })
 		defer release()
+		streams[1].send(t, 100, 100)
 		serve(t, flooded, func() time.Duration {
-			streams[1].popOne(flooded)
-			_, _ = streams[1].out.Send([][]byte{nil, nil})
+			if flooded.Pop() != nil { // The backlog must not grow, or it would overflow the ring that all three share.
+				_, _ = streams[1].out.Send([][]byte{nil})
+			}
 			return 0
 		})
 		serve(t, other, func() time.Duration { return streams[2].popAll(other) })
