@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/ordered"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -45,6 +46,7 @@ type conductor struct {
 	ended   int                                // how many streams have ended in this loop
 
 	batch         [][]byte                    // the datagrams of the next Send
+	sockets       mcast.Sockets               // the outlet.socket of each
 	dues          [batchSize]moldcast.Instant // when each packet of batch was due
 	controlPacket []byte                      // the buffer for a heartbeat or End of Session
 
@@ -70,7 +72,8 @@ type tally struct {
 
 func newConductor(p *Player, s *pace.Schedule) *conductor {
 	return &conductor{player: p, cfg: &p.cfg, clock: p.cfg.Waiter, schedule: s, status: p.Status(),
-		limiter: pace.NewLimiter(p.cfg.CatchUp), timing: newTimingMeter(!p.cfg.Pace.Max), batch: make([][]byte, 0, batchSize)}
+		limiter: pace.NewLimiter(p.cfg.CatchUp), timing: newTimingMeter(!p.cfg.Pace.Max),
+		batch: make([][]byte, 0, batchSize), sockets: make(mcast.Sockets, 0, batchSize)}
 }
 
 // run plays all loops, until the replay is over, fails or is interrupted.
@@ -118,6 +121,7 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		c.outlets = append(c.outlets, o)
 		c.total += float64(s.Range.Len())
 		o.lines, _ = s.Sender.(*Impaired) // nil for a plain socket
+		o.socket, _ = s.Sender.(*mcast.InOrder)
 		c.beats.Set(i, now)
 		c.findOtherTakes(o, &s)
 		o.venue, _ = s.newEncoder() // New has checked the feed.
@@ -275,11 +279,16 @@ func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
 	return c.schedule.Position(now) - c.offset
 }
 
-// moveTo sets the position of a stream.
+// moveTo sets the position of a stream, also for its request servers.
 func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
+	c.advanceTo(o, seq)
+	o.window.position.Store(uint64(seq))
+}
+
+// advanceTo is moveTo for a packet that was sent. The servers have got its position before that.
+func (c *conductor) advanceTo(o *outlet, seq moldcast.Seq) {
 	c.passed += float64(int64(seq - o.next)) // negative after a seek backwards
 	o.next = seq
-	o.window.position.Store(uint64(seq))
 }
 
 // fetch takes the next chunk from the read-ahead if the current one is used up. It reports whether an item is ready, and
@@ -313,7 +322,7 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 		c.schedule.Step(it.time)
 	}
 	if it.kind == packet {
-		return c.send(o, c.collect(now))
+		return c.send(o, c.collect(o, now))
 	}
 	c.items = c.items[1:]
 	switch {
@@ -331,21 +340,24 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 	return nil
 }
 
-// collect fills c.batch with the next packet, and with those after it that are due and belong to the same stream. It
-// returns their items. During a pause nothing is due, so a step sends exactly one packet.
-func (c *conductor) collect(now moldcast.Instant) (batch []item) {
+// collect fills c.batch with the next packet, which is of the stream first, and with those after it that are due and can be
+// sent in the same call. It returns their items. During a pause nothing is due, so a step sends exactly one packet.
+func (c *conductor) collect(first *outlet, now moldcast.Instant) (batch []item) {
 	c.batch = c.batch[:0]
+	c.sockets = c.sockets[:0]
 	for i := range min(len(c.items), batchSize) {
 		it := &c.items[i]
 		due := c.schedule.Due(it.time)
-		fitsBatch := it.kind == packet && it.stream == c.items[0].stream
+		o := c.outlets[it.stream]
+		fitsBatch := it.kind == packet && (o == first || o.socket != nil && first.socket != nil)
 		if i > 0 && (!fitsBatch || due > now || c.limiter.Release(due) > now) {
 			break
 		}
 		c.dues[i] = min(due, now) // A step sends a packet before it is due.
 		c.limiter.Sent(c.dues[i], now)
-		c.schedule.Sent(it.time, max(1, int(it.Len())))
+		c.schedule.Sent(it.time, c.cfg.Pace.Unit.Count(int(it.Len()), len(it.data)))
 		c.batch = append(c.batch, it.data)
+		c.sockets = append(c.sockets, o.socket)
 	}
 	batch, c.items = c.items[:len(c.batch)], c.items[len(c.batch):]
 	return batch
@@ -390,13 +402,16 @@ func (c *conductor) reportTimeFault(o *outlet, it *item) {
 	}
 }
 
-// account updates the report, the status and the stream's window for packets that were just sent. The clock is read only
+// account updates the report, the status and the windows for packets that were just sent. The clock is read only
 // before the Send (began) and after it, so the packets get times that are spread evenly between the two.
-func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, began moldcast.Instant) {
-	o.lastSent = c.clock.Now()
+func (c *conductor) account(items []item, dues []moldcast.Instant, began moldcast.Instant) {
+	ended := c.clock.Now()
 	for i := range items {
 		it := &items[i]
-		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
+		o := c.outlets[it.stream]
+		o.lastSent = ended
+		c.advanceTo(o, it.Next)
+		sent := began + (ended-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
 		c.counts.Packets++
 		if c.counts.Packets == 1 {
 			if c.firstTime == 0 {
@@ -422,8 +437,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			c.reportTimeFault(o, it)
 		}
 	}
-	c.moveTo(o, items[len(items)-1].Next)
-	c.counts.Elapsed = time.Duration(o.lastSent - c.firstSent).Seconds()
+	c.counts.Elapsed = time.Duration(ended - c.firstSent).Seconds()
 	c.counts.Scheduled = time.Duration(dues[len(items)-1] - c.firstDue).Seconds()
 }
 

@@ -36,6 +36,7 @@ type Sender interface {
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
+	Source  netip.Addr       // the sender's address, for Connect; zero for that of this host
 	Servers string           // the channel whose own servers answer retransmission requests; "" for the shared servers
 	Sender  Sender
 	View    *store.View    // the recording

@@ -22,18 +22,20 @@ import (
 // answersAsVenue reports whether a stream is native, and the replay has a server for its requests.
 func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
 
-// noteSending publishes the end of a batch before the batch is sent, because a request can arrive before Send has returned;
-// see RetransmitWindow.Await. If the lines may lose packets, it also keeps the last numbered one for revealLostTail.
-func (c *conductor) noteSending(o *outlet, items []item) {
-	o.window.sending.Store(uint64(items[len(items)-1].Next))
-	if o.lines == nil {
-		return // The stream has a single line without impairment, which drops nothing.
-	}
-	for _, it := range slices.Backward(items) {
-		if !it.Empty() {
+// noteSending shows the request servers where each stream stands after a batch. That must precede the batch, because a
+// request can arrive before Send has returned; see RetransmitWindow.Await. If the lines may lose packets, it also keeps the last
+// numbered one for revealLostTail.
+func (c *conductor) noteSending(items []item) {
+	for i := range items {
+		it := &items[i]
+		o := c.outlets[it.stream]
+		if o.lines != nil && c.cfg.Answers && !it.Empty() {
 			o.lastPacket = append(o.lastPacket[:0], it.data...)
 			o.lastRange = it.Range
-			return
+		}
+		if endsRun := i+1 == len(items) || items[i+1].stream != it.stream; endsRun {
+			o.window.sending.Store(uint64(it.Next))
+			c.player.makeCurrent(o.window, it.Next) // From now on, this stream answers for its channel.
 		}
 	}
 }

@@ -83,16 +83,22 @@ type NetworkConfig struct {
 // Network holds the sockets and the impaired lines of a replay.
 type Network struct {
 	cfg     NetworkConfig
-	sockets map[netip.AddrPort]mcast.InOrder
+	sockets map[route]*mcast.InOrder
 	frames  *mcast.Frames // nil unless NetworkConfig.Frames is set
 	log     *impairLog
+}
+
+// A route says what a socket is for. Without a source, the address is that of this host.
+type route struct {
+	source netip.Addr
+	to     netip.AddrPort
 }
 
 // Connect opens one socket for each address in Stream.Lines, and sets the Sender and the Cuts of each stream. A raw stream,
 // whose datagrams have no sequence numbers, is not impaired if there are numbered streams too, because a receiver cannot
 // request its losses.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
-	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}}
+	n := &Network{cfg: c, sockets: map[route]*mcast.InOrder{}}
 	if err := checkLines(streams, c.Impair); err != nil {
 		return nil, err
 	}
@@ -153,7 +159,7 @@ func (s *Stream) hasSomeOf(r moldcast.Range) bool {
 func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sender, error) {
 	var links []Link
 	for i, addr := range s.Lines {
-		socket, err := n.socket(addr)
+		socket, err := n.socket(route{s.Source, addr})
 		if err != nil {
 			return nil, fmt.Errorf("cannot send to %v: %w", addr, err)
 		}
@@ -184,9 +190,9 @@ func impairmentOf(impairments []Impairment, line string) (c impair.Config) {
 	return c
 }
 
-// socket returns the socket for an address. Streams to one address share it.
-func (n *Network) socket(addr netip.AddrPort) (mcast.InOrder, error) {
-	if s, ok := n.sockets[addr]; ok {
+// socket returns the socket for a route. Streams with the same route share it.
+func (n *Network) socket(r route) (*mcast.InOrder, error) {
+	if s, ok := n.sockets[r]; ok {
 		return s, nil
 	}
 	dial := mcast.DialInOrder
@@ -194,12 +200,13 @@ func (n *Network) socket(addr netip.AddrPort) (mcast.InOrder, error) {
 		dial = n.frames.Dial
 	}
 	c := n.cfg.Socket
-	c.Addr = addr
+	c.Addr = r.to
+	c.Source = r.source
 	s, err := dial(c)
 	if err != nil {
 		return nil, err
 	}
-	n.sockets[addr] = s
+	n.sockets[r] = s
 	return s, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -40,6 +41,7 @@ type outlet struct {
 	stream    int // the index in Config.Streams
 	sender    Sender
 	lines     *Impaired         // the same as sender if the stream has several lines or an impaired one; else nil
+	socket    *mcast.InOrder    // the same as sender if that is one plain socket; such streams share their batches
 	venue     *feed.Encoder     // nil unless the stream is native
 	window    *RetransmitWindow // what the stream has published, for the request servers
 	next      moldcast.Seq      // the position in the recording; unlike window.Published, it follows a seek backwards
@@ -61,7 +63,7 @@ type outlet struct {
 	tailBeat   []byte         // the heartbeat that follows lastPacket, or nil
 }
 
-// send sends all of c.batch, which holds the datagrams of items.
+// send sends all of c.batch, which holds the datagrams of items. The first of them is of the stream o.
 func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
 		o.lines.window = o.window
@@ -69,20 +71,25 @@ func (c *conductor) send(o *outlet, items []item) error {
 		o.lines.now = c.now
 		defer c.scheduleLines(o)
 	}
-	if c.cfg.Answers { // The replay has a request server.
-		c.noteSending(o, items)
-	}
-	c.player.makeCurrent(o.window, items[len(items)-1].Next) // From now on, this stream answers for its channel.
+	c.noteSending(items)
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
-		n, err := o.sender.Send(c.batch[sent:])
+		n, err := c.sendFrom(o, sent)
 		if n > 0 {
-			c.account(o, items[sent:sent+n], c.dues[sent:], began) // It updates the report and o.window.
+			c.account(items[sent:sent+n], c.dues[sent:], began) // It updates the report and the windows.
 			sent += n
 		}
 		return err
 	})
+}
+
+// sendFrom tries once to send the datagrams of c.batch from the i-th on.
+func (c *conductor) sendFrom(o *outlet, i int) (int, error) {
+	if o.socket != nil {
+		return c.sockets[i:].Send(c.batch[i:])
+	}
+	return o.sender.Send(c.batch[i:])
 }
 
 // retry repeats try until it succeeds, or has sent no packet for Config.SendRetry.

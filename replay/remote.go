@@ -106,7 +106,7 @@ func (s *remote) speed(v url.Values) error {
 		return errors.New("the replay is not paced, so its speed cannot be set")
 	} else if c.Rate != 0 {
 		least, most = pace.MinRate, pace.MaxRate
-		unit = "messages per second"
+		unit = c.Unit.String() + " per second"
 	}
 	x, err := strconv.ParseFloat(v.Get("x"), 64)
 	if err != nil || !(x >= least && x <= most) { // This form also rejects NaN.

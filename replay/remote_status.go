@@ -16,10 +16,11 @@ type RemoteStatus struct {
 	State    string          `json:"state"` // see Status.State
 	Loop     int             `json:"loop"`  // the current pass through the recordings, from 1
 	Loops    int             `json:"loops"`
-	Position *time.Time      `json:"position"`     // recorded time; null before the first packet
-	Pace     string          `json:"pace"`         // "speed", "rate" or "max"
-	Speed    float64         `json:"speed"`        // the factor with "speed", messages per second with "rate", and 0 with "max"
-	Late     float64         `json:"late_seconds"` // how far the last packet was behind its schedule
+	Position *time.Time      `json:"position"`            // recorded time; null before the first packet
+	Pace     string          `json:"pace"`                // "speed", "rate" or "max"
+	Speed    float64         `json:"speed"`               // the factor with "speed", RateUnit per second with "rate", and 0 with "max"
+	RateUnit string          `json:"rate_unit,omitempty"` // "messages", "packets" or "bits"
+	Late     float64         `json:"late_seconds"`        // how far the last packet was behind its schedule
 	MostLate float64         `json:"late_max_seconds"`
 	IsLate   bool            `json:"late"` // The replay is playing, and is more than 0.1 s late.
 	Packets  uint64          `json:"packets"`
@@ -57,6 +58,7 @@ func StatusOf(p *Player) RemoteStatus {
 		out.Pace = "max"
 	} else if c.Rate != 0 {
 		out.Pace = "rate"
+		out.RateUnit = c.Unit.String()
 	}
 	out.Position = now.Position.TimeOrNil()
 	for i, stream := range p.Config().Streams {

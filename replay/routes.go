@@ -123,6 +123,51 @@ func AddLine(streams []*Stream, to []Destination) error {
 	return nil
 }
 
+// A Source is the sender's address in the packets of a replay. The zero value is that of this host.
+type Source struct {
+	addr       netip.Addr
+	isRecorded bool // Each stream has the first stored sender of its recording.
+}
+
+// UnmarshalText reads an IPv4 address, or the word recorded.
+func (o *Source) UnmarshalText(text []byte) error {
+	o.addr, _ = netip.ParseAddr(string(text))
+	o.isRecorded = string(text) == "recorded"
+	if !o.isRecorded && !isHost(o.addr) {
+		return errors.New("want the IPv4 address of one host, without a port, or recorded")
+	}
+	return nil
+}
+
+func isHost(a netip.Addr) bool {
+	return a.Is4() && (a.IsGlobalUnicast() || a.IsLoopback() || a.IsLinkLocalUnicast())
+}
+
+// IsSet reports whether o is not the zero value.
+func (o Source) IsSet() bool { return o != Source{} }
+
+// Apply sets Stream.Source. It refuses a unicast line, because that follows the routing table and cannot be checked for
+// silence, so it could reach production.
+func (o Source) Apply(streams []Stream) error {
+	if !o.IsSet() {
+		return nil
+	}
+	for i := range streams {
+		s := &streams[i]
+		s.Source = o.addr
+		if senders := s.View.Senders().Addrs; o.isRecorded && len(senders) > 0 {
+			s.Source = senders[0]
+		}
+		if !isHost(s.Source) {
+			return fmt.Errorf("%v has no stored IPv4 sender; want an address", s.View.Ref())
+		}
+		if at := slices.IndexFunc(s.Lines, func(l netip.AddrPort) bool { return !l.Addr().IsMulticast() }); at >= 0 {
+			return fmt.Errorf("%v is unicast; want multicast groups", s.Lines[at])
+		}
+	}
+	return nil
+}
+
 // OwnLines returns those of a channel's lines that carry a recording. That is all of them, except for a raw recording,
 // which holds the datagrams of a single line.
 func OwnLines[T any](v *store.View, lines []T) []T {

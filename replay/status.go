@@ -17,7 +17,7 @@ type Status struct {
 	Packets, Messages uint64
 	Position          moldcast.Stamp // recorded time; 0 before the first packet
 	Percent           float64        // of the sequence numbers in this loop; not of the time, which may be recorded wrongly
-	Speed             float64        // a factor of the recorded speed; messages per second with Pace.Rate; 0 with Pace.Max
+	Speed             float64        // a factor of the recorded speed; the rate with Pace.Rate; 0 with Pace.Max
 	SentHeartbeat     bool           // a venue's recorded heartbeat was sent
 	Paused            bool           // by the user
 	Waiting           bool           // for a repair of missing messages (a hole)

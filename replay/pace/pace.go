@@ -24,20 +24,39 @@ type (
 	Instant = moldcast.Instant
 )
 
-// Limits of the speed (resolution 1e-9) and of messages a second (resolution 1e-6).
+// Limits of the speed (resolution 1e-9) and of a rate (resolution 1e-6).
 const (
 	MinSpeed = 0.001
 	MaxSpeed = 1000
 	MinRate  = 0.001
-	MaxRate  = 1e9
+	MaxRate  = 1e12
 )
 
 // Config selects the pacing: Max, or else Rate if it is not 0, or else Speed. The caller checks the limits.
 type Config struct {
-	Speed   float64       // MinSpeed..MaxSpeed; 2 is twice as fast as recorded; 0 is 1
-	Rate    float64       // messages a second, regardless of the recorded times
+	Speed   float64 // MinSpeed..MaxSpeed; 2 is twice as fast as recorded; 0 is 1
+	Rate    float64 // of Unit a second, regardless of the recorded times
+	Unit    Unit
 	Max     bool          // everything is due at once
 	MaxIdle time.Duration // longest pause of the replay, in real time; 0 keeps all pauses
+}
+
+// A Unit is what a rate counts.
+type Unit uint8
+
+// The units.
+const (
+	Messages Unit = iota // A packet without numbered messages counts as one.
+	Packets
+	Bits // of the Ethernet frames, without their checksums and the gaps between them, as tcpreplay counts
+)
+
+func (u Unit) String() string { return [...]string{"messages", "packets", "bits"}[u] }
+
+// Count returns what a datagram with so many messages and bytes counts.
+func (u Unit) Count(messages, bytes int) int {
+	const headers = 14 + 20 + 8 // of Ethernet, IPv4 and UDP
+	return [...]int{Messages: max(1, messages), Packets: 1, Bits: 8 * (headers + bytes)}[u]
 }
 
 // EnsureDefaults fills in the fields that are zero.
@@ -63,7 +82,7 @@ func mulDiv(a, b, c uint64) uint64 {
 }
 
 // Schedule computes the due times of one replay. Its position starts at 0, and
-// counts recorded ns, or messages with Config.Rate. It is not safe for concurrent
+// counts recorded ns, or Config.Unit with Config.Rate. It is not safe for concurrent
 // use.
 type Schedule struct {
 	cfg   Config
@@ -77,7 +96,7 @@ type Schedule struct {
 	first  Stamp  // the recorded time of position 0
 	high   Stamp  // the highest recorded time of the packets sent
 	cut    uint64 // recorded ns that MaxIdle has removed so far
-	msgs   uint64 // messages sent
+	sent   uint64 // in Config.Unit
 }
 
 // New returns a stopped Schedule.
@@ -90,7 +109,7 @@ func New(c Config) *Schedule {
 
 func (s *Schedule) rescale() {
 	if s.cfg.Rate != 0 {
-		// Rate messages take 1e9 ns. Both are multiplied by 1e6, to keep the fraction of Rate.
+		// Rate units take 1e9 ns. Both are multiplied by 1e6, to keep the fraction of Rate.
 		s.scale = ratio{num: uint64(math.Round(s.cfg.Rate * 1e6)), den: 1e15}
 		return
 	}
@@ -158,7 +177,7 @@ func (s *Schedule) Set(now Instant, speed float64) {
 func (s *Schedule) Seek(now Instant, t Stamp) {
 	s.placeAt(t)
 	s.cut = 0
-	s.msgs = 0
+	s.sent = 0
 	s.base = 0
 	s.anchor = now
 }
@@ -180,7 +199,7 @@ func (s *Schedule) Rewind(now Instant) {
 // before it.
 func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 	if !s.placed || s.cfg.Rate != 0 {
-		return s.msgs, 0 // With Rate, the position counts messages. Before the first packet, it is 0 either way.
+		return s.sent, 0 // With Rate, the position counts what was sent. Before the first packet, it is 0 either way.
 	}
 	// quiet is the recorded pause before the packet. An unsigned difference cannot overflow.
 	quiet := uint64(0)
@@ -218,9 +237,9 @@ func (s *Schedule) Due(t Stamp) Instant {
 	return s.anchor + Instant(d)
 }
 
-// Sent records that the next packet, with recorded time t, was sent.
-func (s *Schedule) Sent(t Stamp, msgs int) {
-	s.msgs += uint64(msgs)
+// Sent records that the next packet, with recorded time t, was sent. count is the result of Unit.Count.
+func (s *Schedule) Sent(t Stamp, count int) {
+	s.sent += uint64(count)
 	if !s.placed {
 		s.placeAt(t)
 		return

@@ -145,6 +145,9 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if err := s.setMulticastOptions(c, ifi); err != nil {
 		return fmt.Errorf("sending to %v: %w", c.Addr, err)
 	}
+	if err := c.allowSource(s); err != nil {
+		return err
+	}
 	if err := s.bind(c.Bind); err != nil {
 		return err
 	}
@@ -152,10 +155,23 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 	switch err := unix.Connect(s.fd, &unix.SockaddrInet4{Port: int(c.Addr.Port()), Addr: c.Addr.Addr().As4()}); {
 	case err == unix.ENETUNREACH && ifi == nil:
 		return noRoute(c.Addr.Addr())
+	case err == unix.EACCES: // The socket lacks SO_BROADCAST.
+		return fmt.Errorf("%w %v is for broadcasts; want a multicast group, or the address of one receiver", ErrAddress, c.Addr.Addr())
 	case err != nil:
 		return fmt.Errorf("sending to %v: %w", c.Addr, os.NewSyscallError("connect", err))
 	}
 	return s.updateLocal()
+}
+
+// allowSource lets s bind the address of another host, if c.Source is one.
+func (c *SendConfig) allowSource(s *Conn) error {
+	if !c.Source.IsValid() || interfaceWith(c.Source).Name != "" {
+		return nil
+	}
+	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_TRANSPARENT, 1); err != nil {
+		return fmt.Errorf("%v is no address of this host, so sending from it needs CAP_NET_RAW (run as root, or setcap cap_net_raw+ep on the program)", c.Source)
+	}
+	return nil
 }
 
 func (s *Conn) bind(a netip.AddrPort) error {

@@ -109,9 +109,9 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 	next := sniffer(t, "vb")
 	ttl := 5
 	c := SendConfig{Addr: group, Interface: "va", TTL: &ttl}
-	udp := must[InOrder](t)(DialInOrder(c))
+	udp := must[*InOrder](t)(DialInOrder(c))
 	defer udp.Close()
-	packet := must[InOrder](t)(dialFrames(t)(c))
+	packet := must[*InOrder](t)(dialFrames(t)(c))
 	defer packet.Close()
 	for _, size := range []int{0, 1, 2, 63, 64, 65, 1471, 1472} {
 		data := bytes.Repeat([]byte{0xa5, 3, 0xff}, size/3+1)[:size]
@@ -197,7 +197,7 @@ func TestDirectFramesWorkOnVLANsAndBonds(t *testing.T) {
 			group := netip.MustParseAddrPort("239.130.1.3:26400")
 			rx := must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: in}))
 			defer rx.Close()
-			tx := must[InOrder](t)(dialFrames(t)(SendConfig{Addr: group, Interface: out}))
+			tx := must[*InOrder](t)(dialFrames(t)(SendConfig{Addr: group, Interface: out}))
 			defer tx.Close()
 			batch := [][]byte{[]byte("a"), bytes.Repeat([]byte("b"), 1472), bytes.Repeat([]byte("c"), 3000)}
 			if n := must[int](t)(tx.Send(batch)); n != 3 {
@@ -241,8 +241,8 @@ func TestNothingCountsAsSentWhileTheLinkIsDown(t *testing.T) {
 	group := netip.MustParseAddrPort("239.130.1.2:26400")
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: "vb"}))
 	defer in.Close()
-	for name, dialTo := range map[string]func(SendConfig) (InOrder, error){"udp": DialInOrder, "packet": dialFrames(t)} {
-		out := must[InOrder](t)(dialTo(SendConfig{Addr: group, Interface: "va"}))
+	for name, dialTo := range map[string]func(SendConfig) (*InOrder, error){"udp": DialInOrder, "packet": dialFrames(t)} {
+		out := must[*InOrder](t)(dialTo(SendConfig{Addr: group, Interface: "va"}))
 		batch := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
 		for _, dev := range []string{"va", "vb"} { // the interface, and its carrier
 			ip(t, "link set "+dev+" down")
@@ -281,7 +281,7 @@ func TestFullDeviceQueueIsReported(t *testing.T) {
 	group := netip.MustParseAddrPort("239.130.1.2:26400")
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: "vb"}))
 	defer in.Close()
-	out := must[InOrder](t)(DialInOrder(SendConfig{Addr: group, Interface: "va"}))
+	out := must[*InOrder](t)(DialInOrder(SendConfig{Addr: group, Interface: "va"}))
 	defer out.Close()
 	var batch [][]byte
 	for i := range 500 {
@@ -330,11 +330,11 @@ func TestInOrderReportsExactlyWhatWasSent(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
 			defer in.Close()
-			out := must[InOrder](t)(DialInOrder(SendConfig{Addr: in.LocalAddr()})).(*inOrder)
+			out := must[*InOrder](t)(DialInOrder(SendConfig{Addr: in.LocalAddr()}))
 			defer out.Close()
 			batch := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
 			must[int](t)(out.Send(batch[:1]))
-			out.fault = failing(unix.SYS_SENDMMSG, c.errnos...)
+			out.conn.fault = failing(unix.SYS_SENDMMSG, c.errnos...)
 			n, err := out.Send(batch[1:])
 			if c.err == 0 && (n != 2 || err != nil) || c.err != 0 && (n != 0 || !errors.Is(err, c.err)) {
 				t.Fatalf("%d sent, %v", n, err)
@@ -359,7 +359,7 @@ func TestInOrderDoesNotAllocate(t *testing.T) {
 	}
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
 	defer in.Close()
-	out := must[InOrder](t)(DialInOrder(SendConfig{Addr: in.LocalAddr()}))
+	out := must[*InOrder](t)(DialInOrder(SendConfig{Addr: in.LocalAddr()}))
 	defer out.Close()
 	batch := [][]byte{make([]byte, 200), make([]byte, 300)}
 	if n := testing.AllocsPerRun(100, func() { must[int](t)(out.Send(batch)) }); n != 0 {
@@ -368,8 +368,8 @@ func TestInOrderDoesNotAllocate(t *testing.T) {
 }
 
 // dialFrames returns a function like DialInOrder that sends frames.
-func dialFrames(t *testing.T) func(SendConfig) (InOrder, error) {
-	return func(c SendConfig) (InOrder, error) {
+func dialFrames(t *testing.T) func(SendConfig) (*InOrder, error) {
+	return func(c SendConfig) (*InOrder, error) {
 		frames := OpenFrames(c)
 		t.Cleanup(func() { frames.Close() })
 		return frames.Dial(c)
@@ -383,10 +383,10 @@ func TestGroupsShareOnePacketSocket(t *testing.T) {
 	cable(t)
 	frames := OpenFrames(SendConfig{Interface: "va"})
 	defer frames.Close()
-	receivers := map[InOrder]*Conn{}
+	receivers := map[*InOrder]*Conn{}
 	for i := range 10 {
 		group := netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 130, 1, byte(i)}), 26400)
-		out := must[InOrder](t)(frames.Dial(SendConfig{Addr: group, Interface: "va"}))
+		out := must[*InOrder](t)(frames.Dial(SendConfig{Addr: group, Interface: "va"}))
 		defer out.Close()
 		receivers[out] = must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: "vb"}))
 		defer receivers[out].Close()

@@ -143,6 +143,7 @@ type SendConfig struct {
 	Addr      netip.AddrPort // an IPv4 group or unicast address, with a port
 	Interface string         // for multicast; default: from the routing table
 	Bind      netip.AddrPort // the local address; default: chosen by the kernel
+	Source    netip.Addr     // replaces the address of Bind, and may be that of another host
 	TTL       *int           // for multicast, 0 to 255; default 1, on a loopback 0
 	NoLoop    bool           // hides multicast from receivers on this host
 	Log       *slog.Logger   // may be nil
@@ -150,7 +151,8 @@ type SendConfig struct {
 
 // prepare sets the defaults and validates c.
 func (c *SendConfig) prepare() error {
-	c.Addr, c.Bind = unmap(c.Addr), bindAddress(c.Bind)
+	c.Addr = unmap(c.Addr)
+	c.Bind = bindAddress(netip.AddrPortFrom(cmp.Or(c.Source, c.Bind.Addr()), c.Bind.Port()))
 	switch {
 	case !c.Addr.Addr().Is4() || c.Addr.Port() == 0:
 		return fmt.Errorf("%w %v: want an IPv4 address and a port to send to", ErrAddress, c.Addr)

@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -128,3 +129,26 @@ func (s *Conn) setMulticastOptions(c *SendConfig, ifi *net.Interface) error {
 }
 
 func ipAddr(a netip.Addr) net.Addr { return &net.IPAddr{IP: a.AsSlice()} }
+
+// JoinedHere reports whether a socket of this host has joined group on an interface.
+func JoinedHere(iface string, group netip.Addr) bool {
+	list, _ := os.ReadFile("/proc/thread-self/net/igmp")
+	return memberOf(list, iface, group)
+}
+
+// memberOf searches /proc/net/igmp. It has a line like "2 eth0 : 1 V3" for each
+// interface, followed by an indented line for each group.
+func memberOf(list []byte, iface string, group netip.Addr) bool {
+	want := fmt.Sprintf("%08X", binary.NativeEndian.Uint32(group.Unmap().AsSlice()))
+	here := false
+	for line := range bytes.Lines(list) {
+		switch fields := bytes.Fields(line); {
+		case len(fields) < 2:
+		case line[0] != '\t':
+			here = string(bytes.TrimSuffix(fields[1], []byte(":"))) == iface
+		case here && string(fields[0]) == want:
+			return true
+		}
+	}
+	return false
+}
