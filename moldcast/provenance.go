@@ -2,6 +2,11 @@ package moldcast
 
 import "net/netip"
 
+// FixtureSender marks a fixture, which is a feed that moldtape has cut down to some symbols and numbered anew. It is the sender
+// in an exported fixture, and so among the senders of each recording that is made from one. The address is reserved for
+// documentation (RFC 5737), so no venue has it.
+var FixtureSender = netip.MustParseAddr("192.0.2.124")
+
 // Provenance says why a recording may not count as the venue's. It is stored with the recording, and is zero for an
 // ordinary one. Only version 1.0 wrote Sender, Substitute and UnknownSender; they are still read, because its archives stay
 // valid.

@@ -29,6 +29,7 @@ const (
 type conductor struct {
 	player   *Player
 	cfg      *Config
+	streams  []Stream // as they are sent in this loop
 	clock    Waiter
 	schedule *pace.Schedule   // the clock of the replay: it says when a recorded time is due
 	limiter  pace.Limiter     // bounds the rate at which a late replay catches up
@@ -106,6 +107,7 @@ func (c *conductor) run() (err error) {
 
 // beginLoop starts one pass through all streams; see Config.Loop. The clock stays paused until the read-ahead is full.
 func (c *conductor) beginLoop(now moldcast.Instant) {
+	c.streams = *c.player.streams.Load()
 	c.outlets = nil
 	c.now = now
 	c.ended = 0
@@ -116,10 +118,11 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 	c.delays = ordered.NewEarliest[moldcast.Instant](len(c.cfg.Streams))
 	c.schedule.Pause(now)
 	c.schedule.Rewind(now)
-	for i, s := range c.cfg.Streams {
-		o := &outlet{stream: i, sender: s.Sender, window: (*c.player.windows.Load())[i], next: s.Range.First}
+	for i, s := range c.streams {
+		o := &outlet{stream: i, sender: s.Sender, window: c.player.window(i), next: s.sentRange().First}
+		o.window.ended.Store(false)
 		c.outlets = append(c.outlets, o)
-		c.total += float64(s.Range.Len())
+		c.total += float64(s.sentRange().Len())
 		o.lines, _ = s.Sender.(*Impaired) // nil for a plain socket
 		o.socket, _ = s.Sender.(*mcast.InOrder)
 		c.beats.Set(i, now)
@@ -137,11 +140,11 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 // findOtherTakes finds the other takes of s. Each restart of the recorded sender begins a new take under the same session
 // name, and each take is a stream. Only one of them may send at a time, and only the last one ends the session.
 func (c *conductor) findOtherTakes(o *outlet, s *Stream) {
-	for i := range c.cfg.Streams {
-		switch other := &c.cfg.Streams[i]; {
+	for i := range c.streams {
+		switch other := &c.streams[i]; {
 		case !s.takesTurnsWith(other): // It is another session.
 		case other.Begins < s.Begins:
-			o.earlier = append(o.earlier, (*c.player.windows.Load())[i])
+			o.earlier = append(o.earlier, c.player.window(i))
 		case other.Begins > s.Begins:
 			o.isContinued = true
 		}
@@ -150,14 +153,15 @@ func (c *conductor) findOtherTakes(o *outlet, s *Stream) {
 
 // beginning returns the sequence number and the recorded time at which a stream starts in each loop.
 func (c *conductor) beginning(stream int) (moldcast.Seq, moldcast.Stamp, error) {
-	s := &c.cfg.Streams[stream]
+	s := &c.cfg.Streams[stream] // The read-ahead calls this, so it must not use c.streams.
 	return s.Range.First, s.Since, nil
 }
 
 // restartReadAhead discards what was read ahead, and reads the streams from a new position.
 func (c *conductor) restartReadAhead(from origin) {
+	var spare []chunk
 	if c.ahead != nil {
-		c.ahead.close()
+		spare = c.ahead.close()
 	}
 	c.chunk = chunk{}
 	c.items = nil
@@ -165,7 +169,7 @@ func (c *conductor) restartReadAhead(from origin) {
 	c.status.Waiting = false
 	c.offset = 0
 	c.limiter.Forget()
-	c.ahead = c.player.startReadAhead(from, c.schedule.Speed())
+	c.ahead = c.player.startReadAhead(from, c.schedule.Speed(), spare)
 }
 
 // runOnce is one round of the main loop. It does what is due now, or waits until something may be due.
@@ -206,7 +210,7 @@ func (c *conductor) runOnce() (done bool, err error) {
 		return true, nil
 	default:
 		c.status.Loop++
-		c.player.newWindows(c.status.Loop)
+		c.player.enterLoop(c.status.Loop)
 		c.beginLoop(now)
 	}
 	return false, nil

@@ -1,18 +1,17 @@
 package replay
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
@@ -54,6 +53,18 @@ type Stream struct {
 	// Begins is the time of the first message if the stream was selected by a date, and else 0. A restart of the sender
 	// splits a session into takes. The takes of a date follow each other under one name, as the venue has sent them.
 	Begins moldcast.Stamp
+
+	// VenueChannel is for the packet with which a later loop begins.
+	VenueChannel feed.VenueChannel
+
+	// prepareLoops sets these for a native stream.
+	first       moldcast.Piece // the first stored packet of Range
+	endsSession bool           // The last message of Range ends the session.
+
+	// These describe one loop; see InLoop.
+	numbering numbering
+	shift     moldcast.Seq // from a recorded number to that on the wire
+	isRepeat  bool         // It is not the first one.
 
 	recordedLines int  // how many lines were recorded, if the stream goes to their groups; else 0
 	uncorrected   bool // The recorded times are used as they are, even if their clock has jumped.
@@ -116,7 +127,7 @@ const (
 )
 
 // Config configures a Player. Only Streams is required. The caller checks the ranges of the numbers.
-// A native stream cannot be looped, renamed or repacked.
+// A native stream cannot be renamed or repacked.
 type Config struct {
 	Streams []Stream
 
@@ -124,7 +135,7 @@ type Config struct {
 	CatchUp float64        // how many times faster than its schedule a late replay may send; default 2
 	StartAt moldcast.Stamp // earliest wall time of the first packet
 	Paused  bool           // the replay waits for Resume or a step
-	Loop    int            // times to play; default 1; see LoopSession
+	Loop    int            // times to play, or Forever; default 1; see loops.go
 
 	Packets   Packets
 	MTU       int // 68..65535; default 1500
@@ -172,26 +183,9 @@ func (c *Config) validate() error {
 		if _, err := s.newEncoder(); err != nil {
 			return fault("stream %d: %w", i, err)
 		}
-		if _, err := LoopSession(s.Session, 1, c.Loop); err != nil {
-			return err
-		}
+	}
+	if err := CheckLoop(c.Streams, c.Loop); err != nil {
+		return fault("%w", err)
 	}
 	return nil
-}
-
-// LoopSession returns the session name for a loop, counted from 1. A session must
-// not restart under its own name, so with 12 loops LOOP becomes LOOP01 to LOOP12.
-// The error wraps ErrConfig if the name is too long.
-func LoopSession(base moldcast.Session, loop, loops int) (moldcast.Session, error) {
-	if loops <= 1 {
-		return base, nil
-	}
-	n := len(bytes.TrimRight(base[:], " "))
-	last := strconv.Itoa(loops)
-	if n+len(last) > moldcast.SessionSize {
-		return moldcast.Session{}, fmt.Errorf("%w: session %s leaves no room for the numbers of %d loops: want at most %d bytes", ErrConfig, base, loops, moldcast.SessionSize-len(last))
-	}
-	s := base
-	copy(s[n:], fmt.Sprintf("%0*d", len(last), loop))
-	return s, nil
 }

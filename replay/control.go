@@ -130,10 +130,11 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	c.schedule.Seek(now, t)
 	from := make([]moldcast.Seq, len(c.outlets))
 	for i, o := range c.outlets { // An outlet is the sending state of one stream.
+		s := &c.streams[i]
 		if backwards {
-			c.moveTo(o, c.cfg.Streams[i].Range.First)
+			c.moveTo(o, s.sentRange().First)
 		}
-		from[i] = o.next
+		from[i] = max(o.next-s.shift, s.Range.First) // o.next is a number on the wire.
 		o.afterSeek = true
 		// A stream that has ended, or was about to, plays again and needs heartbeats.
 		o.ending = false

@@ -45,10 +45,13 @@ func (c *conductor) noteSending(items []item) {
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
 		isNative := o.venue != nil
+		if c.streams[i].numbering.continues && !c.status.Over() {
+			continue // The next loop reveals a lost end, and its requests are still answered then.
+		}
 		// Current returns one window for each channel: the one from which the servers of this stream now answer.
 		if isNative && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
 			c.lingerUntil(o, now.Add(c.cfg.Linger))
-			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
+			c.revealLostTail(o, c.streams[i].Cuts)
 		}
 	}
 }

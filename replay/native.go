@@ -82,6 +82,10 @@ func (f *track) readControl() (found bool, err error) {
 		case tooEarly || tooLate: // It is skipped.
 		case m.Kind == moldcast.End: // It is skipped here, and sent when the stream ends.
 		case f.encoder != nil: // The stream is native, so the packet is sent as recorded.
+			if f.isRepeat {
+				m.Next = f.pos + f.shift
+				m.Datagram = feed.Relabel(f.sentFeed(), m, f.Session)
+			}
 			f.datagram = f.encoder.AppendControl(f.datagram[:0], m)
 			f.head.kind = heartbeat
 			f.head.data = f.datagram
@@ -116,6 +120,7 @@ func (f *track) encode() {
 	p.Msgs, _ = p.Msgs.Split(f.venue.Fit(&p))
 	n := f.room(f.encoder.Fit(&p))
 	p.Msgs = moldcast.MessagesOf(f.consume(n), n)
+	p.First += f.shift
 	f.datagram = f.encoder.Append(f.datagram[:0], &p)
 	f.head.data = f.datagram
 	f.venue.latest = f.time

@@ -47,7 +47,8 @@ func (e *StopError) Unwrap() error { return ErrHole }
 type Player struct {
 	cfg         Config
 	first, last time.Time                           // the recorded times of the first packet and the last message
-	windows     atomic.Pointer[[]*RetransmitWindow] // what each stream has published in this loop, followed by the same for the previous loop
+	streams     atomic.Pointer[[]Stream]            // as they are sent in this loop
+	windows     atomic.Pointer[[]*RetransmitWindow] // what each stream has published in this loop, followed by the other windows of the previous loop
 	index       atomic.Pointer[windowIndex]         // finds the window for a request
 	recency     atomic.Uint64                       // the highest RetransmitWindow.recency so far
 	retired     Losses                              // of the loops whose windows were discarded; the conductor owns it
@@ -62,7 +63,7 @@ type Player struct {
 	status Status
 }
 
-// New returns a Player. Errors wrap ErrConfig.
+// New returns a Player. An error wraps ErrConfig, unless a recording cannot be read.
 func New(c Config) (*Player, error) {
 	c.ensureDefaults()
 	if err := c.validate(); err != nil {
@@ -70,14 +71,20 @@ func New(c Config) (*Player, error) {
 	}
 	c.Streams = slices.Clone(c.Streams)
 	for i := range c.Streams {
-		if s := &c.Streams[i]; s.View != nil {
+		s := &c.Streams[i]
+		if s.View != nil {
 			s.bind() // It sets the functions through which the stream reads its recording.
+		}
+		if c.Loop > 1 && s.Native() {
+			if err := s.prepareLoops(); err != nil {
+				return nil, err
+			}
 		}
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.late = late.NewReporter(c.Log, LateHelp)
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
-	p.newWindows(1)
+	p.enterLoop(1)
 	p.first, p.last = timesOf(c.Streams)
 	// A stream in a venue's own format may begin with a long run of recorded heartbeats, the lead. Unless the pace
 	// shortens pauses, the user has to wait for them, and gets a note.
@@ -90,29 +97,40 @@ func New(c Config) (*Player, error) {
 	return p, nil
 }
 
-// newWindows creates the windows of a new loop, which is one pass through the recordings. A window records what a stream
-// has published, and so may resend. Those of the previous loop are kept, because receivers may still request its messages.
-func (p *Player) newWindows(loop int) {
-	var all []*RetransmitWindow
-	for _, s := range p.cfg.Streams {
-		s.Session, _ = LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
+// enterLoop prepares the streams of a loop, which is one pass through the recordings, and their windows. A window records what
+// a stream has published, and so may resend. Those of the previous loop are kept, because receivers may still request its
+// messages. A stream whose numbers continue has one window for all loops.
+func (p *Player) enterLoop(loop int) {
+	streams := InLoop(p.cfg.Streams, loop, p.cfg.Loop)
+	var current, previous []*RetransmitWindow
+	for i, s := range streams {
+		if s.isRepeat && s.numbering.continues {
+			current = append(current, p.window(i))
+			continue
+		}
 		window := NewRetransmitWindow(&s)
 		window.servedLimit = p.cfg.RequestWindow
-		all = append(all, window)
+		current = append(current, window)
+		if s.isRepeat {
+			previous = append(previous, p.window(i))
+		}
 	}
 	if old := p.windows.Load(); old != nil {
-		previous, discarded := (*old)[:len(all)], (*old)[len(all):]
-		for _, s := range discarded {
-			p.retired.add(s.losses())
+		for _, discarded := range (*old)[len(streams):] {
+			p.retired.add(discarded.losses())
 		}
-		all = append(all, previous...)
 	}
+	all := slices.Concat(current, previous)
+	p.streams.Store(&streams)
 	p.windows.Store(&all)
 	p.index.Store(indexWindows(all))
 }
 
+// window returns that of a stream in the current loop.
+func (p *Player) window(stream int) *RetransmitWindow { return (*p.windows.Load())[stream] }
+
 // Published is RetransmitWindow.Published of a stream in the current loop.
-func (p *Player) Published(stream int) moldcast.Seq { return (*p.windows.Load())[stream].Published() }
+func (p *Player) Published(stream int) moldcast.Seq { return p.window(stream).Published() }
 
 // Config returns the configuration with its defaults. The caller must not change the streams.
 func (p *Player) Config() Config { return p.cfg }

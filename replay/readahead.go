@@ -49,6 +49,7 @@ type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 // repack is to join recorded messages into fuller packets.
 type readAhead struct {
 	player  *Player
+	streams []Stream // of this loop
 	windows []*RetransmitWindow
 	clock   steady.Clock
 	current chunk
@@ -60,11 +61,12 @@ type readAhead struct {
 	starving    atomic.Bool // the conductor has run out of items, so even a partial chunk is passed on
 }
 
-func (p *Player) startReadAhead(from origin, speed float64) *readAhead {
+// startReadAhead reuses the memory of spare, which may have fewer chunks than it needs.
+func (p *Player) startReadAhead(from origin, speed float64, spare []chunk) *readAhead {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &readAhead{player: p, windows: *p.windows.Load(), cancel: cancel, ready: make(chan chunk, chunks), free: make(chan chunk, chunks)}
-	for range chunks {
-		r.free <- chunk{}
+	r := &readAhead{player: p, streams: *p.streams.Load(), windows: *p.windows.Load(), cancel: cancel, ready: make(chan chunk, chunks), free: make(chan chunk, chunks)}
+	for _, c := range append(spare, make([]chunk, chunks)...)[:chunks] {
+		r.free <- c
 	}
 	go func() {
 		r.err = r.run(ctx, from, speed)
@@ -76,17 +78,22 @@ func (p *Player) startReadAhead(from origin, speed float64) *readAhead {
 	return r
 }
 
-// close stops the goroutine and waits until it no longer reads.
-func (r *readAhead) close() {
+// close stops the goroutine and waits until it no longer reads. It returns the chunks that have memory.
+func (r *readAhead) close() (spare []chunk) {
 	r.cancel()
-	for range r.ready {
+	for c := range r.ready {
+		spare = append(spare, c)
 	}
+	for range len(r.free) {
+		spare = append(spare, <-r.free)
+	}
+	return slices.DeleteFunc(spare, func(c chunk) bool { return c.items == nil })
 }
 
 // newTrack opens the stream i at its origin.
 func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) {
 	cfg := &r.player.cfg
-	f := &track{Stream: &cfg.Streams[i], index: i, repack: cfg.Packets == Repack, repackSpan: math.MaxUint64}
+	f := &track{Stream: &r.streams[i], index: i, repack: cfg.Packets == Repack, repackSpan: math.MaxUint64}
 	f.repackSize = moldcast.PayloadSize(cfg.MTU) - moldcast.HeaderSize
 	first, since, err := from(i)
 	if err != nil {
@@ -110,8 +117,8 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	var tracks []*track
 	// heads has the time of the next item of each track. Such a time is kept below afterEnd, which marks a finished track.
-	heads := ordered.NewEarliest[moldcast.Stamp](len(r.player.cfg.Streams))
-	for i, s := range r.player.cfg.Streams {
+	heads := ordered.NewEarliest[moldcast.Stamp](len(r.streams))
+	for i, s := range r.streams {
 		f, err := r.newTrack(i, from, speed)
 		if err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)
@@ -149,11 +156,11 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 func (r *readAhead) publishPositions(tracks []*track) {
 	tracks = slices.SortedStableFunc(slices.Values(tracks), func(a, b *track) int { return cmp.Compare(a.head.time, b.head.time) })
 	for _, f := range tracks { // The latest stream wins.
-		r.player.makeCurrent(r.windows[f.index], f.head.First)
+		r.player.makeCurrent(r.windows[f.index], f.head.First+f.shift)
 	}
 	for _, f := range slices.Backward(tracks) { // The earliest stream that has not ended overrides it.
 		if f.head.kind != end {
-			r.player.makeCurrent(r.windows[f.index], f.head.First)
+			r.player.makeCurrent(r.windows[f.index], f.head.First+f.shift)
 		}
 	}
 }
@@ -161,6 +168,7 @@ func (r *readAhead) publishPositions(tracks []*track) {
 // add copies the next item of a track into the current chunk. It blocks while no chunk is free.
 func (r *readAhead) add(ctx context.Context, f *track) error {
 	c, it := &r.current, f.head
+	it.Range = f.onWire(it.Range)
 	hasRoom := len(c.items) < cap(c.items) && len(c.arena)+moldcast.HeaderSize+len(it.data) <= cap(c.arena)
 	if !hasRoom {
 		r.push()
@@ -201,6 +209,9 @@ func (r *readAhead) push() {
 		r.starving.Store(false)
 		r.ready <- r.current
 		r.current = chunk{}
+		if r.streams[0].isRepeat { // The previous loop has warmed the caches, and a pause between two loops would lower the rate.
+			r.becomeFull()
+		}
 		r.player.wakeUp()
 	}
 }

@@ -12,10 +12,10 @@ const lateAfter = 100 * time.Millisecond
 
 // RemoteStatus is the JSON with which a replay answers every HTTP request; see Handler.
 type RemoteStatus struct {
-	Role     string          `json:"role"`  // always "replay"
-	State    string          `json:"state"` // see Status.State
-	Loop     int             `json:"loop"`  // the current pass through the recordings, from 1
-	Loops    int             `json:"loops"`
+	Role     string          `json:"role"`                // always "replay"
+	State    string          `json:"state"`               // see Status.State
+	Loop     int             `json:"loop"`                // the current pass through the recordings, from 1
+	Loops    int             `json:"loops"`               // 0 for Forever
 	Position *time.Time      `json:"position"`            // recorded time; null before the first packet
 	Pace     string          `json:"pace"`                // "speed", "rate" or "max"
 	Speed    float64         `json:"speed"`               // the factor with "speed", RateUnit per second with "rate", and 0 with "max"
@@ -61,13 +61,15 @@ func StatusOf(p *Player) RemoteStatus {
 		out.RateUnit = c.Unit.String()
 	}
 	out.Position = now.Position.TimeOrNil()
-	for i, stream := range p.Config().Streams {
-		name, _ := LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
+	if now.Loops == Forever {
+		out.Loops = 0
+	}
+	for i, stream := range *p.streams.Load() {
 		session := SessionStatus{
-			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
-			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
+			Session: stream.View.Ref().String(), Published: stream.Session, State: "playing", Lines: stream.Lines,
+			FirstSeq: stream.sentRange().First, NextSeq: p.Published(i), EndSeq: stream.sentRange().Next,
 		}
-		hasEnded := (*p.windows.Load())[i].Ended()
+		hasEnded := p.window(i).Ended()
 		hasSentMessage := session.NextSeq != session.FirstSeq
 		switch {
 		case hasEnded:

@@ -78,7 +78,9 @@ func (s Status) Line(end time.Time) string {
 	default:
 		line += fmt.Sprintf("speed %.6g  late %.3f ms", s.Speed, s.Late.Seconds()*1000)
 	}
-	if s.Loops > 1 {
+	if s.Loops == Forever {
+		line += fmt.Sprintf("  loop %d", s.Loop)
+	} else if s.Loops > 1 {
 		line += fmt.Sprintf("  loop %d/%d", s.Loop, s.Loops)
 	}
 	return line

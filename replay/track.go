@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -70,13 +71,18 @@ type track struct {
 
 	heartbeats recordedHeartbeats
 	head       item // the current item; it is valid until the next advance
-	deferred   item // the item that follows head, if head is an inserted MoldUDP64 heartbeat
+	deferred   item // the item that follows head, if head is inserted
+	isInserted bool // head is a MoldUDP64 heartbeat, or the packet that begins a later loop
 }
 
 // begin makes head the first item from the message first on. since limits the control packets before it; see Stream.Since.
 func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.Stamp) (err error) {
 	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	f.pos = first
+	renews := f.beginsWithRenewal() && first == f.Range.First
+	if renews {
+		since = math.MaxInt64 // What the venue has sent before its first message does not fit between two loops.
+	}
 	if f.foreign() {
 		f.openControls(since)
 	}
@@ -85,7 +91,19 @@ func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.St
 		return err
 	}
 	f.src.Uncorrected = f.uncorrected
-	return f.advance()
+	if err := f.advance(); err != nil {
+		return err
+	}
+	if renews {
+		f.insertRenewal()
+	}
+	return nil
+}
+
+// deferHead makes room for an inserted item.
+func (f *track) deferHead() {
+	f.deferred = f.head
+	f.isInserted = true
 }
 
 // restart opens the recording again at head, which is a hole.
@@ -102,15 +120,15 @@ func (f *track) restart() error {
 // advance makes head the next item. If a recorded MoldUDP64 heartbeat belongs before that item, head becomes the heartbeat,
 // and the item waits in deferred.
 func (f *track) advance() error {
-	wasInserted := f.head.kind == heartbeat && f.encoder == nil // The heartbeats of a native stream come from read.
-	if wasInserted {
+	if f.isInserted {
+		f.isInserted = false
 		f.head = f.deferred
 	} else if err := f.read(); err != nil {
 		return err
 	}
 	at, due, err := f.heartbeats.before(&f.head)
 	if due {
-		f.deferred = f.head
+		f.deferHead()
 		f.head.kind = heartbeat
 		f.head.time = at
 		f.head.data = nil
@@ -159,7 +177,8 @@ func (f *track) read() error {
 // room returns how many of n messages fit into head. A packet must end where a range begins or ends that the user has chosen
 // to drop (Stream.Cuts), so that exactly those messages are lost.
 func (f *track) room(n int) int {
-	return int(min(moldcast.Seq(n), f.Cuts.NextCut(f.head.First)-f.head.Next))
+	sent := f.onWire(f.head.Range)
+	return int(min(moldcast.Seq(n), f.Cuts.NextCut(sent.First)-sent.Next))
 }
 
 // consume extends head by up to n messages of rest, and returns their framed bytes.

@@ -26,6 +26,7 @@ const maxSkipped = 256
 type RetransmitWindow struct {
 	session     moldcast.Session
 	view        *store.View
+	numbering   numbering    // All other fields have the numbers on the wire.
 	servedLimit uint64       // only this many of the newest messages are served; 0 is all
 	first       moldcast.Seq // the lowest message that is served
 	servers     string       // the channel whose own servers answer the requests; "" for the shared servers
@@ -58,7 +59,8 @@ func newRetransmitWindow(session moldcast.Session, first moldcast.Seq) *Retransm
 
 // NewRetransmitWindow returns the RetransmitWindow of a stream that has sent nothing yet.
 func NewRetransmitWindow(stream *Stream) *RetransmitWindow {
-	s := newRetransmitWindow(stream.Session, stream.Range.First)
+	s := newRetransmitWindow(stream.Session, stream.sentRange().First)
+	s.numbering = stream.numbering
 	s.view = stream.View
 	s.servers = stream.Servers
 	if s.view != nil {

@@ -60,6 +60,7 @@ func (v *View) Info() Info {
 		Spec:           l.Feed.Spec,
 		LineCopy:       l.Feed.LineCopy,
 		LoopOf:         l.Feed.LoopOf,
+		IsFixture:      slices.Contains(l.Senders, moldcast.FixtureSender),
 		Provenance:     st.provenance(),
 
 		Doubts:   l.RemainingDoubts(st.isWritten()),
@@ -80,7 +81,7 @@ func (st *viewState) evidence(i *Info) verdict.Evidence {
 	return verdict.Evidence{
 		HasStart: st.ledger.Origin() == 1, // The recording begins with the first message of its session.
 		HasEnd:   i.HasEnd,
-		Numbered: !i.IsRaw(),
+		Numbered: !i.IsRaw() && !i.IsFixture,
 		Pruned:   i.PrunedMessages > 0,
 		Pending:  i.Unsynced || st.IsPending || i.Awaited > 0, // A sync, an upload or a requested message is outstanding.
 		Missing:  lost + i.UnsequencedLost,

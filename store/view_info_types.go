@@ -50,11 +50,12 @@ type Info struct {
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 
-	Feed     string `json:"feed"`                // the name of the framing, which is the format of the packets
-	Unit     uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
-	Spec     string `json:"row,omitempty"`       // the description of a framing that has no code of its own
-	LineCopy bool   `json:"line_copy,omitempty"` // it is a raw recording of one line, beside the merged recording
-	LoopOf   string `json:"loop_of,omitempty"`   // the venue's feed, if this records its repeated snapshots or definitions
+	Feed      string `json:"feed"`                // the name of the framing, which is the format of the packets
+	Unit      uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
+	Spec      string `json:"row,omitempty"`       // the description of a framing that has no code of its own
+	LineCopy  bool   `json:"line_copy,omitempty"` // it is a raw recording of one line, beside the merged recording
+	LoopOf    string `json:"loop_of,omitempty"`   // the venue's feed, if this records its repeated snapshots or definitions
+	IsFixture bool   `json:"fixture,omitempty"`   // its numbers are not the venue's, so they show no loss; see moldcast.FixtureSender
 	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/compat"
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
@@ -129,12 +130,21 @@ func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 func (v *View) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error) {
 	a := record.Answer{Framed: dst, First: first, Next: first, Count: count, Size: size} // Add advances Next, and lowers Count.
 	for a.Count > 0 && err == nil {
-		held, inTail := v.appendTail(&a)
+		at, held, inTail := v.appendTail(&a)
 		if inTail {
 			continue
 		}
 		if !held && a.Next > first {
 			break // The answer ends at a hole or at the newest message.
+		}
+		var flat *record.Flat
+		flat, err = v.flatAt(at, a.Next, cold)
+		if flat != nil {
+			a.AddFlat(flat)
+			continue
+		}
+		if errors.Is(err, disk.ErrUnavailable) {
+			break // A second read would wait for the bucket again.
 		}
 		var pieces []moldcast.Piece
 		pieces, err = v.Pieces(a.Next, cold)
@@ -148,12 +158,37 @@ func (v *View) Append(dst []byte, first moldcast.Seq, count, size int, cold bool
 	return a.Framed, int(a.Next - first), err
 }
 
-// appendTail continues an answer with one record of the tail, if it is there.
-func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
+// flatAt returns the sealed block that has the message q, and reads it only if cold is set. It returns nil in each other case,
+// such as a journal, a block with gaps or a failure. Pieces deals with those.
+func (v *View) flatAt(at location, q moldcast.Seq, cold bool) (*record.Flat, error) {
+	if at.segment == nil || v.env.closed.Load() {
+		return nil, nil
+	}
+	if flat, _ := v.env.flats.Get(v.blockAt(at, q)); flat != nil || !cold {
+		return flat, nil
+	}
+	t, err := at.segment.table()
+	if err != nil {
+		return nil, err
+	}
+	e := t.Seek(q)
+	if e == nil || e.First > q {
+		return nil, nil
+	}
+	flat, err := t.Flat(*e)
+	if flat != nil {
+		v.env.flats.Add(Block{v, at.segment.id(), e.Seqs()}, flat)
+	}
+	return flat, err
+}
+
+// appendTail continues an answer with one record of the tail, if it is there. Otherwise it returns the place of the next message
+// on disk, or the zero location.
+func (v *View) appendTail(a *record.Answer) (at location, held, inTail bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.state.ledger.Held.Contains(a.Next) {
-		return false, false
+		return at, false, false
 	}
 	rec, inTail := v.state.tail.Find(a.Next)
 	if inTail {
@@ -162,8 +197,10 @@ func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
 				break
 			}
 		}
+	} else if v.state.Err == nil { // Pieces decides whether the error forbids an answer.
+		at, _ = v.state.locate(a.Next)
 	}
-	return true, inTail
+	return at, true, inTail
 }
 
 // timeOf returns the time of a message next to a hole, or 0 if it is unknown.

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
@@ -21,7 +22,8 @@ import (
 // These limits bound the memory for reading, however many recordings are loaded.
 const (
 	openTables   = 64  // segments that are kept open
-	cachedBlocks = 128 // decoded blocks that are kept, about 64 MB at most
+	cachedBlocks = 128 // decoded blocks that are kept as packets, about 64 MB
+	cachedFlats  = 128 // and those that are kept only as messages, for requests, about 38 MB
 )
 
 // A viewOwner does for a View what concerns the whole archive. It is all that a View knows of the layers above it.
@@ -48,6 +50,7 @@ type viewEnv struct {
 
 	tables *lru.Cache[*storedSegment, *segment.Table]
 	blocks *lru.Cache[Block, []moldcast.Piece]
+	flats  *lru.Cache[Block, *record.Flat]
 	seals  *traffic.Cache[*storedSegment] // the traffic counts of segments; apart from blocks, so that they displace none
 
 	changeMu sync.Mutex // held by View.Change
@@ -58,6 +61,7 @@ func newViewEnv(s *settings, owner viewOwner) *viewEnv {
 	// The constructors fail only for sizes below 1.
 	e.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
 	e.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
+	e.flats, _ = lru.New[Block, *record.Flat](cachedFlats)
 	return e
 }
 

@@ -186,6 +186,7 @@ func (env *viewEnv) evict(c segmentChanges) {
 	}
 	if len(c.replaced) > 0 {
 		env.blocks.Purge()
+		env.flats.Purge()
 	}
 }
 

@@ -127,6 +127,8 @@ type importer struct {
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
 
+	readsFixtures bool // see fixture.go
+
 	// These continue from one message file to the next.
 	nextSeq  moldcast.Seq // for the next message without a number
 	messages int64        // read from message files so far

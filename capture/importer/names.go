@@ -104,7 +104,7 @@ func (im *importer) channelOf(f *capfile.Flow, name string) *channel {
 	if im.Channel == "" {
 		name = cmp.Or(im.Named[f.Dst].Name, name)
 	}
-	c := im.channel(name, f.Feed)
+	c := im.channel(im.apartFromVenue(name), f.Feed)
 	if c.groups == nil {
 		c.groups = slices.Clone(im.Lines[name]) // The lines get the same letters as in a live capture.
 	}

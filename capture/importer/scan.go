@@ -23,6 +23,8 @@ type fileScan struct {
 	destinations map[netip.AddrPort]*period   // when each flow begins and ends in this file
 	portless     map[netip.Addr]dissect.Fault // multicast addresses of datagrams whose UDP header is missing
 	headerFault  dissect.Fault                // of the last frame whose UDP header could not be read
+
+	hasFixture, hasOthers bool // Some datagrams are of a fixture, and some are not.
 }
 
 func (scan fileScan) has(dst netip.AddrPort) bool {
@@ -53,6 +55,11 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 	f.days = map[moldcast.Stamp]bool{}
 	f.damage = im.readPackets(ctx, f, func(p *dissect.Packet) {
 		s.Add(p)
+		if p.Src.Addr() == moldcast.FixtureSender {
+			scan.hasFixture = true
+		} else {
+			scan.hasOthers = true
+		}
 		if f.firstTime == 0 {
 			f.firstTime = p.Stamp
 		}

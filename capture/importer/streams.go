@@ -134,6 +134,9 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := im.checkFixtures(s.scans); err != nil {
+		return nil, err
+	}
 	s, err = im.guessFeeds(ctx, s)
 	if err != nil {
 		return nil, err

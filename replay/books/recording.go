@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/span"
@@ -221,6 +222,12 @@ func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Rang
 	}
 	return nil
 }
+
+// Protocol returns that of the messages.
+func (rec *Recording) Protocol() *fields.Protocol { return rec.cfg.Protocol }
+
+// Filter returns a filter for the messages of some symbols. The recording must be of a stock exchange.
+func (rec *Recording) Filter(symbols []string) *book.Filter { return book.NewFilter(rec.cfg, symbols) }
 
 // HasOrders reports whether the feed shows single orders. The books of DEEP, TOPS and CME have only levels.
 func (rec *Recording) HasOrders() bool { return rec.cfg.HasOrders() }

@@ -83,12 +83,16 @@ type exporter struct {
 // Export writes the range. The file gets its name only when it is complete, so an
 // earlier file survives an error.
 func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
+	if v.Info().IsFixture && !cfg.Format.HasFrames() && !cfg.AllowHoles {
+		const text = "the format %s cannot mark a fixture, so the file could pass for a whole session; want pcap or pcapng, or add --allow-holes"
+		return Report{}, fmt.Errorf(text, cfg.Format)
+	}
 	out, err := cfg.Files.CreateCompressed(cfg.File)
 	if err != nil {
 		return Report{}, err
 	}
 	defer out.Discard()
-	writer, err := capfile.NewMessageWriter(out.Writer, cfg.Format)
+	writer, err := cfg.newMessageWriter(out.Writer, v)
 	if err != nil {
 		return Report{}, err
 	}
@@ -97,6 +101,22 @@ func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	return x.report, out.Commit()
+}
+
+func (c *Config) newMessageWriter(w io.Writer, v *store.View) (*capfile.MessageWriter, error) {
+	if !c.Format.HasFrames() {
+		return capfile.NewMessageWriter(w, c.Format)
+	}
+	frames, err := c.newFrameWriter(w, v.Info().IsFixture)
+	return capfile.NewFramingWriter(frames), err
+}
+
+func (c *Config) newFrameWriter(w io.Writer, hasFixture bool) (*capfile.Writer, error) {
+	frames, err := capfile.NewWriter(w, c.Format)
+	if err == nil && hasFixture {
+		frames.MarkAsFixture()
+	}
+	return frames, err
 }
 
 func newExporter(v *store.View, cfg Config) *exporter {

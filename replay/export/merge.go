@@ -25,7 +25,7 @@ func Merge(ctx context.Context, spans []span.Span, cfg Config) ([]*Report, error
 		return nil, err
 	}
 	defer out.Discard()
-	w, err := capfile.NewWriter(out.Writer, cfg.Format)
+	w, err := cfg.newFrameWriter(out.Writer, slices.ContainsFunc(spans, func(s span.Span) bool { return s.View.Info().IsFixture }))
 	if err != nil {
 		return nil, err
 	}

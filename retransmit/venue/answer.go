@@ -38,7 +38,7 @@ func (a *answer) request() moldcast.Request {
 	if a.wanted.Empty() {
 		return moldcast.Request{}
 	}
-	return moldcast.Request{Session: a.rec.View.Ref().Session, First: a.wanted.First, Count: uint16(min(a.wanted.Len(), math.MaxUint16))}
+	return moldcast.Request{Session: a.rec.session(), First: a.wanted.First, Count: uint16(min(a.wanted.Len(), math.MaxUint16))}
 }
 
 // held returns the range from the first message of the answer to its last. The answer must not be empty.
@@ -94,7 +94,7 @@ func (s *Server) fetch(client netip.Addr, rec Recording, first uint32, count uin
 		return a, errDiscontinuity
 	}
 	// The age counts from the newest message, not from the clock, so that an old recording can be served.
-	age := time.Duration(rec.View.EstimateTime(head-1) - a.pieces[0].Time)
+	age := time.Duration(rec.View.EstimateTime(rec.Served.Recorded(head-1)) - a.pieces[0].Time)
 	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
 		return a, errTooOld
 	}
@@ -105,7 +105,7 @@ func (s *Server) fetch(client netip.Addr, rec Recording, first uint32, count uin
 // callHook passes an answer to the RequestHook, which may withhold it. Refusals reach the hook through Server.count.
 func (s *Server) callHook(client netip.Addr, a *answer) {
 	x := retransmit.Exchange{
-		Client: client, Session: a.rec.View.Ref().Session,
+		Client: client, Session: a.rec.session(),
 		Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason,
 	}
 	if a.isWithheld {
@@ -144,7 +144,7 @@ func (s *Server) read(a *answer) error {
 // readPart appends the stored packets of part to a.pieces.
 func (s *Server) readPart(a *answer, part moldcast.Range) error {
 	for q := part.First; q < part.Next; {
-		pieces, err := s.pieces(a.rec.View, q)
+		pieces, err := s.pieces(a.rec.Served, q)
 		if hole, ok := errors.AsType[*moldcast.HoleError](err); ok {
 			q = max(q+1, hole.Hole.Range.Next)
 			continue
@@ -166,7 +166,7 @@ func (s *Server) readPart(a *answer, part moldcast.Range) error {
 }
 
 // pieces tries memory first, so that recent messages never wait for the disk.
-func (s *Server) pieces(v *store.View, q moldcast.Seq) ([]moldcast.Piece, error) {
+func (s *Server) pieces(v packetReader, q moldcast.Seq) ([]moldcast.Piece, error) {
 	const memoryOnly, mayReadDisk = false, true
 	if pieces, err := v.Pieces(q, memoryOnly); !errors.Is(err, store.ErrCold) {
 		return pieces, err
@@ -184,7 +184,7 @@ func (a *answer) packets(framing feed.Framing, size int) (packets [][]byte) {
 	}
 	for _, rest := range a.pieces {
 		rest.Header.Sent = cmp.Or(rest.Header.Sent, rest.Time)
-		p := feed.Packet{Unit: a.rec.View.Feed().Unit, Kind: moldcast.Data, Session: a.rec.View.Ref().Session}
+		p := feed.Packet{Unit: a.rec.View.Feed().Unit, Kind: moldcast.Data, Session: a.rec.session()}
 		for rest.Msgs.Len() > 0 {
 			p.First = rest.First
 			p.Header = rest.Header

@@ -2,7 +2,6 @@ package venue
 
 import (
 	"bytes"
-	"cmp"
 	"io"
 	"time"
 
@@ -63,9 +62,6 @@ func parseSoup(frame []byte, loggedIn bool) (*soup.Login, error) {
 	}
 	return login, err
 }
-
-// session returns the name that clients know: that of a replay, or else the recorded one.
-func (r Recording) session() moldcast.Session { return cmp.Or(r.Session, r.View.Ref().Session) }
 
 // recordingNamed returns the recording of a session. A blank name means the first recording.
 func (s *Server) recordingNamed(name moldcast.Session) (Recording, bool) {

@@ -115,7 +115,7 @@ func leading(r moldcast.Range, count uint64) moldcast.Range {
 func (s *Server) findIEX(r *recovery.IEXRequest) (Recording, error) {
 	name := recovery.IEXSessionName(r.Session, r.Channel)
 	for _, rec := range s.cfg.Recordings() {
-		if rec.View.Ref().Session == name && rec.View.Feed().Unit == r.Channel {
+		if rec.session() == name && rec.View.Feed().Unit == r.Channel {
 			return rec, nil
 		}
 	}
@@ -136,7 +136,7 @@ func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, 
 		_, p.First = a.rec.Served.Bounds()
 		header, err = s.offsets.headerAt(v, p.First)
 		p.Kind = moldcast.Data
-		p.Session = v.Ref().Session
+		p.Session = a.rec.session()
 		p.Unit = r.Channel
 		p.Header = header
 		p.Header.Sent = now()

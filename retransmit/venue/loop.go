@@ -76,7 +76,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 	}
 	v := present.view
 	// This reads the one message before the present position, because it shows the version of the feed's schema.
-	sample, err := v.SampleAt(present.next-1, 1)
+	sample, err := v.SampleAt(present.recorded-1, 1)
 	if len(sample) == 0 {
 		return err
 	}
@@ -87,7 +87,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 	l.logPartial(v, image.Instruments)
 	round := recovery.CMERound{
 		Version: mdp.Version(sample[0].Msgs.Next()), Channel: l.Channel, Instruments: image.Instruments,
-		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(image.Next-1, 1)),
+		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(present.recorded-1, 1)),
 	}
 	snapshots := round.Prices
 	// round.Prices has the books of price levels. round.Orders adds empty books of single orders, which some handlers need to start,
@@ -102,7 +102,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 // imageAt returns the books at m, or the placeholder if the recording has no schema.
 func (l *Loop) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	if m.view != l.schemaless {
-		image, err := l.Images.At(ctx, m.view, m.next)
+		image, err := m.image(ctx, l.Images)
 		if !errors.Is(err, book.ErrNoSchema) {
 			return image, err
 		}

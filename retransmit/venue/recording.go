@@ -1,6 +1,7 @@
 package venue
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -23,8 +24,14 @@ type Recording struct {
 	IsReplayed bool
 }
 
-// Served selects messages of a take, as replay.RetransmitWindow does. It must be safe for concurrent use.
+// Served selects messages of a take, as replay.RetransmitWindow does. It must be safe for concurrent use. Its numbers are
+// those that clients see, which differ from the recorded ones if a replay repeats the take.
 type Served interface {
+	packetReader
+
+	// Recorded returns the position in the take that q stands for.
+	Recorded(q moldcast.Seq) moldcast.Seq
+
 	// Bounds returns the first sequence and one past the highest.
 	Bounds() (first, head moldcast.Seq)
 
@@ -38,6 +45,14 @@ type Served interface {
 	// a packet before the server knows of it, and a refusal would be final.
 	Await(next moldcast.Seq)
 }
+
+// A packetReader has the method store.View.Pieces.
+type packetReader interface {
+	Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error)
+}
+
+// session returns the name that clients know: that of a replay, or else the recorded one.
+func (r Recording) session() moldcast.Session { return cmp.Or(r.Session, r.View.Ref().Session) }
 
 // upToDiscontinuity returns the leading part of a range that one answer may have. That part ends at a discontinuity, a place
 // where the sender may have restarted unseen, because the messages after it may belong to another numbering.
@@ -91,6 +106,9 @@ const (
 
 // stored implements Served for a whole recording of an archive.
 type stored struct{ *store.View }
+
+// Recorded implements Served.
+func (stored) Recorded(q moldcast.Seq) moldcast.Seq { return q }
 
 // Position stays before the first gap that a capture still requests. A snapshot after the gap would lack the missing
 // messages, and its client would keep the wrong orders even after the repair.

@@ -54,7 +54,7 @@ type symbolIndex struct {
 // hasAnswer reports whether r is certain to have an answer at the moment m, a position in a recording. An index of an earlier
 // moment is enough for that, because a recording only gains symbols. d may be nil.
 func (d *symbolIndex) hasAnswer(r recovery.NYSERefreshRequest, m moment) (hasPacket bool) {
-	if d != nil && d.at.view == m.view && d.at.next <= m.next {
+	if d != nil && d.at.view == m.view && d.at.recorded <= m.recorded {
 		d.refresher.Answer(r, func(recovery.NYSEPacket) { hasPacket = true })
 	}
 	return hasPacket

@@ -49,12 +49,27 @@ func NewSnapshots(cfg Config) *Server {
 
 // A moment is a place between two messages of a recording.
 type moment struct {
-	view *store.View
-	next moldcast.Seq
+	view     *store.View
+	next     moldcast.Seq // as clients see it
+	recorded moldcast.Seq // the same place in view
 }
 
 // present returns the moment of a snapshot that is taken now.
-func (r Recording) present() moment { return moment{r.View, r.Served.Position()} }
+func (r Recording) present() moment {
+	next := r.Served.Position()
+	return moment{r.View, next, r.Served.Recorded(next)}
+}
+
+// image returns the books at m. Its field Next has the number that clients see.
+func (m moment) image(ctx context.Context, images Images) (*book.Image, error) {
+	image, err := images.At(ctx, m.view, m.recorded)
+	if err != nil {
+		return nil, err
+	}
+	renumbered := *image
+	renumbered.Next += m.next - m.recorded
+	return &renumbered, nil
+}
 
 // last returns the number on the wire of the message before m.
 func (m moment) last() uint32 { return recovery.LastOnWire(m.next) }
@@ -77,7 +92,7 @@ func (s *Server) prepareImages(ctx context.Context) error {
 		present, presentExists := presentOf(s.cfg.Recordings())
 		if exists {
 			pause = max(pause, s.protocol.lag)
-			err := s.cfg.Images.Prepare(ctx, earlier.view, earlier.next)
+			err := s.cfg.Images.Prepare(ctx, earlier.view, earlier.recorded)
 			if err != nil && ctx.Err() == nil && s.MayLog(retransmit.ReadFailed) {
 				s.cfg.Log.Warn("the books for snapshots could not be prepared", "recording", earlier.view.Ref().String(), "error", err)
 			}
@@ -91,7 +106,7 @@ func (s *Server) prepareImages(ctx context.Context) error {
 
 // imageAt builds an image. Only transferList may call it, which accounts for the memory; all others use withImage.
 func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
-	image, err := s.cfg.Images.At(ctx, m.view, m.next)
+	image, err := m.image(ctx, s.cfg.Images)
 	if err != nil {
 		return nil, fmt.Errorf("no snapshot of %v before message %d: %w", m.view.Ref(), m.next, err)
 	}

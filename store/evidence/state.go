@@ -164,6 +164,8 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 		words = append(words, "joined late")
 	}
 	switch {
+	case info.IsFixture:
+		words = append(words, "a fixture of some symbols")
 	case info.IsRaw():
 		words = append(words, "the feed has no sequence numbers")
 	case !info.HasEnd:

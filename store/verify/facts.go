@@ -189,7 +189,7 @@ func bordersOf(f judge.Facts, node string) []moldcast.Stamp {
 func contentsOf(v *store.View, s store.Summary) judge.Contents {
 	return judge.Contents{
 		Holes: v.Holes(), Doubts: s.Doubts, Faults: s.Faults, Pruned: v.Pruned(),
-		IsUnreadable: s.Fault != "" && len(s.Faults) == 0, LostPackets: s.UnsequencedLost, IsRaw: s.IsRaw(),
+		IsUnreadable: s.Fault != "" && len(s.Faults) == 0, LostPackets: s.UnsequencedLost, IsRaw: s.IsRaw() || s.IsFixture,
 	}
 }
 

@@ -33,19 +33,21 @@ func (r *run) answer(ctx context.Context) (err error) {
 	stop := server.Start()
 	defer func() { err = errors.Join(stop(), err) }()
 
-	// The first requests are more than a block apart, so each one finds the cache empty.
 	client := Requester{Server: server.Addr(), Messages: messages}
-	moreThanABlock := 1 + int(1.25*store.DefaultBlockSize/r.Feed.bytesPerMessage())
-	cold, err := client.oneByOne(ctx, moreThanABlock)
+	cold, err := client.OneByOne(ctx, r.Feed.ColdStep())
 	if err != nil {
 		return err
 	}
-	hot, err := client.FromMemory(ctx, r.Time)
+	hot, err := client.FromMemory(ctx, r.Time, FullPacket)
 	r.add("from memory", hot.Requests, "requests/s")
 	r.add("from memory", hot.Messages, "messages/s")
 	r.add("from a sealed block", 1e3/cold.Requests, "ms per request")
 	return err
 }
+
+// ColdStep returns a number of messages that fills more than a block. Requests that are so far apart never find their
+// messages in the cache of a new server.
+func (f *Feed) ColdStep() int { return 1 + int(1.25*store.DefaultBlockSize/f.bytesPerMessage()) }
 
 // A Requester sends requests to a server on this host, which has the first Messages of Session.
 type Requester struct {
@@ -56,24 +58,25 @@ type Requester struct {
 // AnswerRates are per second.
 type AnswerRates struct{ Requests, Messages float64 }
 
-// FromMemory fills the server's cache. Then it requests full packets at random places, for d.
-func (c Requester) FromMemory(ctx context.Context, d time.Duration) (AnswerRates, error) {
+// FullPacket is a number of messages that no usual packet holds.
+const FullPacket = 100
+
+// FromMemory fills the server's cache. Then it requests so many messages at random places, for d.
+func (c Requester) FromMemory(ctx context.Context, d time.Duration, count int) (AnswerRates, error) {
 	const warmUpRequests = 500 // They are spread evenly, and each loads a whole block.
-	if _, err := c.oneByOne(ctx, max(1, c.Messages/warmUpRequests)); err != nil {
+	if _, err := c.OneByOne(ctx, max(1, c.Messages/warmUpRequests)); err != nil {
 		return AnswerRates{}, err
 	}
+	// A place recurs only after all others, because the server ignores a request that repeats one on which it still works.
 	places, end := rand.New(rand.NewPCG(1, 2)).Perm(c.Messages), time.Now().Add(d)
 	return c.exchange(ctx, InFlight, func(i int) (moldcast.Request, bool) {
-		// 100 messages are more than a usual packet holds. The count changes with each pass over the places, because
-		// the server ignores a quickly repeated request.
-		first, count := 1+places[i%len(places)], 100+i/len(places)%1000
 		more := i < InFlight || time.Now().Before(end) // Even the shortest measurement fills the window once.
-		return moldcast.Request{Session: Session, First: moldcast.Seq(first), Count: uint16(count)}, more
+		return moldcast.Request{Session: Session, First: moldcast.Seq(1 + places[i%len(places)]), Count: uint16(count)}, more
 	})
 }
 
-// oneByOne requests single messages that are step apart, and waits for each answer.
-func (c Requester) oneByOne(ctx context.Context, step int) (AnswerRates, error) {
+// OneByOne requests single messages that are step apart, and waits for each answer.
+func (c Requester) OneByOne(ctx context.Context, step int) (AnswerRates, error) {
 	return c.exchange(ctx, 1, func(i int) (moldcast.Request, bool) {
 		return moldcast.Request{Session: Session, First: moldcast.Seq(1 + i*step), Count: 1}, i*step < c.Messages
 	})

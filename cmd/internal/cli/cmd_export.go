@@ -34,14 +34,14 @@ type exportCommand struct {
 	As     string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	Group  netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
 	RangeFlags
+	Symbols []string `name:"symbol" arg:"NAME,…" help:"Write only these symbols. Packets are numbered anew, as a small valid feed."`
 
 	// These select a table.
-	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book|orders|bars|messages" help:"trades, quotes (best bid and offer), book (samples), orders, bars or messages."`
-	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
-	Every   time.Duration `name:"every" range:"1ms..24h" help:"The interval. Default: 1s for book, 1m for bars, each change for quotes."`
-	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
-	Type    string        `name:"type" arg:"TYPE" help:"The type of messages whose fields are the columns, such as add_order."`
-	Clock   string        `name:"clock" oneof:"arrival|venue" help:"The clock of the range, samples and bars. Default: venue, except for messages."`
+	What  string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book|orders|bars|messages" help:"trades, quotes (best bid and offer), book (samples), orders, bars or messages."`
+	Every time.Duration `name:"every" range:"1ms..24h" help:"The interval. Default: 1s for book, 1m for bars, each change for quotes."`
+	Depth *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
+	Type  string        `name:"type" arg:"TYPE" help:"The type of messages whose fields are the columns, such as add_order."`
+	Clock string        `name:"clock" oneof:"arrival|venue" help:"The clock of the range, samples and bars. Default: venue, except for messages."`
 
 	Partition bool `name:"partition" help:"Write DIR/date=…/channel=…/, which DuckDB and Spark read as one table."`
 
@@ -67,7 +67,7 @@ On stdout and in a folder the default is pcap, or csv with --what. A file appear
 With --partition, so does each date. The folder is one table, so each run needs the same flags.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output force format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition", fileGroup},
+		groups: []string{"Where to write: output force format as group", rangeGroup + " symbol allow-holes", "Tables: what every depth clock type schema market-depth partition", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -92,7 +92,9 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.Symbols = symbols
-	c.unknown = slices.Clone(symbols)
+	if c.What != "" {
+		c.unknown = slices.Clone(symbols)
+	}
 	c.format = format
 	if c.Output != "-" {
 		if err := c.userFiles().Check(c.Output); err != nil {
@@ -131,7 +133,10 @@ func (c *exportCommand) read(ctx context.Context, names []string) error {
 		if err := c.checkDays(ctx, names, spans); err != nil {
 			return err
 		}
-		return c.export(ctx, names, spans)
+		if c.What != "" {
+			return c.export(ctx, names, spans)
+		}
+		return c.withFixtures(ctx, spans, c.Symbols, func(spans []span.Span) error { return c.export(ctx, names, spans) })
 	})
 	if cause := context.Cause(reading); errors.Is(cause, inspect.ErrUsage) {
 		return cause

@@ -207,7 +207,6 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		isGiven bool
 		tables  []string // that accept it
 	}{
-		{"symbol", c.Symbols != nil, allTables},
 		{"partition", c.Partition, allTables},
 		{"every", c.Every != 0, []string{"quotes", "book", "bars"}},
 		{"depth", c.Depth != nil, []string{"book"}},

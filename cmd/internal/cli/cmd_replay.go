@@ -36,17 +36,19 @@ import (
 type replayCommand struct {
 	*env
 	RangeFlags
+	Symbols    []string             `name:"symbol" arg:"NAME,…" help:"Send only these symbols, numbered anew as a small valid feed."`
 	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"A group or unicast IP. Give one for all, or one for each recording or channel."`
 	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
 	ToRecorded bool                 `name:"to-recorded-groups" help:"Send to the recorded groups, if they are silent. It needs --interface."`
+	Source     replay.Source        `name:"source" arg:"ADDR|recorded" help:"Send from this address, if the groups are silent. It needs --interface."`
 	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
 	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	AsSession  []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
 	Impair     []replay.Impairment  `name:"impair" arg:"LIST" help:"Imitate a bad network: loss=0.01,reorder=0.01,drop=500..600[,line=B]."`
 	Speed      config.Factor        `name:"speed" help:"Play X times as fast as recorded: 0.001..1000, or max. The default is 1."`
-	Rate       *float64             `name:"rate" range:"0..1e9" help:"Send N messages per second, whatever their times are; 0 is no limit."`
+	Rate       *config.Rate         `name:"rate" help:"Send steadily: N messages per second, 200kpps or 1Gbit; 0 is no limit."`
 	MaxIdle    time.Duration        `name:"max-idle" help:"Shorten longer pauses to this time."`
-	Loop       int                  `name:"loop" default:"1" range:"1.." help:"Play N times, as the sessions NAME1, NAME2 … of --as-session."`
+	Loop       config.Loops         `name:"loop" default:"1" help:"Play N times, or forever. Each loop begins as the venue would begin again."`
 	OnHole     string               `name:"on-hole" default:"skip" oneof:"skip|stop|wait" help:"At a hole, continue, exit with 1, or wait until it is repaired."`
 	Linger     time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
 }
@@ -63,8 +65,8 @@ Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay DAY1 --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen 127.0.0.1:26401`,
 		groups: []string{
-			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
-			rangeGroup,
+			"Where to send: group line-b to-recorded-groups source as-received as as-session impair",
+			rangeGroup + " symbol",
 			"When to send: speed rate max-idle loop",
 			"If the recording has holes: on-hole strict allow-holes",
 			"What to serve: retransmit-listen snapshot-listen snapshot-group schema market-depth linger http allow",
@@ -86,28 +88,50 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 	if c.AsReceived {
 		needed = nil // The raw copies of the lines are recorded under other names.
 	}
+	symbols, err := parseSymbols(c.Symbols)
+	if err != nil {
+		return err
+	}
 	return c.withSource(ctx, sourceNames{names: names, needed: needed}, func(a *store.Archive, names []string) error {
-		cfg.Streams, err = c.selectStreams(a, names)
+		spans, err := c.findSpans(a, names, c.RangeFlags, span.Together)
 		if err != nil {
 			return err
 		}
-		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
-			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
-			Frames: c.cfg.TX == "packet", Impair: c.Impair, ImpairLog: c.cfg.ImpairLog, Files: c.userFiles(),
-		})
-		switch {
-		case errors.Is(err, replay.ErrImpairment):
-			return usagef("--impair: %v", err)
-		case err != nil:
-			return err
-		}
-		playErr := c.play(ctx, cfg, network)
-		closeErr := network.Close()
-		if err := cmp.Or(playErr, closeErr); err != nil {
-			return err
-		}
-		return c.judgeReplayed(cfg)
+		c.noteRange(spans)
+		return c.withFixtures(ctx, spans, symbols, func(spans []span.Span) error { return c.replay(ctx, cfg, spans) })
 	})
+}
+
+// noteRange explains a range that may not be what the user expects.
+func (c *replayCommand) noteRange(spans []span.Span) {
+	// Numbers is the range before the limits of time, and Seqs the range after them.
+	skipsMessages := func(s span.Span) bool { return s.Seqs.First != s.Numbers.First }
+	if c.FromTime.IsSet() && !slices.ContainsFunc(spans, skipsMessages) {
+		c.notef("moldtape: --from-time %v skips no message; the time zone is %v, and --tz changes it", c.FromTime, c.zone)
+	}
+}
+
+func (c *replayCommand) replay(ctx context.Context, cfg replay.Config, spans []span.Span) (err error) {
+	cfg.Streams, err = c.streamsOf(spans)
+	if err != nil {
+		return err
+	}
+	network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
+		Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
+		Frames: c.cfg.TX == "packet", Impair: c.Impair, ImpairLog: c.cfg.ImpairLog, Files: c.userFiles(),
+	})
+	switch {
+	case errors.Is(err, replay.ErrImpairment):
+		return usagef("--impair: %v", err)
+	case err != nil:
+		return err
+	}
+	playErr := c.play(ctx, cfg)
+	closeErr := network.Close()
+	if err := cmp.Or(playErr, closeErr); err != nil {
+		return err
+	}
+	return c.judgeReplayed(cfg)
 }
 
 // judgeReplayed fails a replay of messages that are not known to be whole. It runs after the replay, because only reading
@@ -129,15 +153,16 @@ func (c *replayCommand) judgeReplayed(cfg replay.Config) error {
 // config converts the flags and keys to the configuration of the player, and checks those that need no archive.
 func (c *replayCommand) config() (replay.Config, error) {
 	cfg := c.cfg.Player()
-	cfg.Loop = c.Loop
+	cfg.Loop = int(c.Loop)
 	cfg.Linger = c.Linger
 	cfg.Log = c.log
 	cfg.Pace.MaxIdle = c.MaxIdle
 	cfg.OnHole = map[string]replay.HoleAction{"skip": replay.Skip, "stop": replay.Stop, "wait": replay.Wait}[c.OnHole]
 	switch {
 	case c.Rate != nil:
-		cfg.Pace.Rate = *c.Rate
-		cfg.Pace.Max = *c.Rate == 0
+		cfg.Pace.Rate = c.Rate.PerSecond
+		cfg.Pace.Unit = c.Rate.Unit
+		cfg.Pace.Max = c.Rate.PerSecond == 0
 	case math.IsInf(float64(c.Speed), 1):
 		cfg.Pace.Max = true
 	default:
@@ -151,8 +176,13 @@ func (c *replayCommand) config() (replay.Config, error) {
 	}
 	// --as-received allows neither an option that rewrites packets, nor a server. conflict names one for the error.
 	conflict := c.needsMoldUDP64()
-	if hasServer := cfg.Answers; hasServer {
+	switch hasServer := cfg.Answers; {
+	case hasServer:
 		conflict = "--retransmit-listen, and no other server"
+	case c.Loop > 1:
+		conflict = "--loop"
+	case c.Symbols != nil:
+		conflict = "--symbol"
 	}
 	changesLines := conflict != "" || c.As != "" || len(c.Impair) > 0
 	destinations := len(c.Group) + len(c.cfg.Targets()) // Targets are those of the configuration file.
@@ -161,14 +191,12 @@ func (c *replayCommand) config() (replay.Config, error) {
 		return cfg, usagef("--group is required; want --group G:P, --to-recorded-groups, or channels with the key to in the file of --config")
 	case c.ToRecorded && !c.namesInterface():
 		return cfg, usagef("--to-recorded-groups: these may be production's groups; want --interface NAME on the command line")
+	case c.Source.IsSet() && !c.namesInterface():
+		return cfg, usagef("--source: production's receivers would accept these packets; want --interface NAME on the command line")
 	case c.AsReceived && changesLines:
 		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(conflict, "--as and no --impair"))
 	case c.Rate != nil && c.Speed != 0:
 		return cfg, usagef("--rate and --speed: want only one of them")
-	case cfg.Pace.Rate > 0 && cfg.Pace.Rate < pace.MinRate:
-		return cfg, usagef("--rate %v: want 0, or at least %v", cfg.Pace.Rate, pace.MinRate)
-	case c.Loop > 1 && len(c.AsSession) == 0:
-		return cfg, usagef("--loop %d: each loop needs a new session name; add --as-session NAME", c.Loop)
 	case cfg.Paused && c.cfg.HTTP == "" && !c.readsKeys():
 		return cfg, c.cfg.Wrong("paused", errors.New("nothing could resume the replay; add --http ADDR, or use a terminal"))
 	case cfg.CatchUp < pace.MinCatchUp:
@@ -187,28 +215,11 @@ func (c *replayCommand) namesInterface() bool {
 	return slices.ContainsFunc(c.overrides, func(o config.Override) bool { return o.Key == "interface" && o.Value != "" })
 }
 
-// selectStreams returns the named recordings with their names, lines and ranges.
-func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
-	spans, err := c.findSpans(a, names, c.RangeFlags, span.Together)
+// streamsOf returns the streams that play some spans, with their names and lines.
+func (c *replayCommand) streamsOf(spans []span.Span) ([]replay.Stream, error) {
+	streams, err := c.namedStreams(spans)
 	if err != nil {
 		return nil, err
-	}
-	if n := len(c.AsSession); n != 0 && n != len(spans) {
-		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(spans), n)
-	}
-	streams := make([]replay.Stream, len(spans))
-	for i, s := range spans {
-		streams[i] = replay.StreamOf(s)
-		streams[i].Convert = c.As != ""
-		if needs := c.needsMoldUDP64(); needs != "" && streams[i].Native() {
-			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, s, s.View.Feed().Name)
-		}
-	}
-	for i, name := range c.AsSession {
-		if _, err := replay.LoopSession(name, 1, c.Loop); err != nil { // The name must leave room for the number of the loop.
-			return nil, usagef("--as-session and --loop: %v", err)
-		}
-		streams[i].Session = name
 	}
 	routes := replay.Routes{Group: c.Group, Recorded: c.ToRecorded, Channels: c.cfg.Targets()}
 	byGroupFlag, err := routes.Apply(streams)
@@ -222,21 +233,59 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if err != nil {
 		return nil, err
 	}
-	// Numbers is the range before the limits of time, and Seqs the range after them.
-	skipsMessages := func(s span.Span) bool { return s.Seqs.First != s.Numbers.First }
-	if c.FromTime.IsSet() && !slices.ContainsFunc(spans, skipsMessages) {
-		c.notef("moldtape: --from-time %v skips no message; the time zone is %v, and --tz changes it", c.FromTime, c.zone)
-	}
 	if c.AsReceived {
-		return linesAsReceived(a, streams)
+		streams, err = linesAsReceived(spans[0].View.Archive(), streams)
+	} else {
+		err = c.assignServers(streams)
 	}
-	if err := replay.CheckNames(streams); err != nil {
-		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
+	if err != nil {
+		return nil, err
 	}
-	if err := replay.AssignServers(streams, c.cfg.ServedChannels()); err != nil {
-		return nil, usagef("%v", err)
+	if err := c.Source.Apply(streams); err != nil {
+		return nil, usagef("--source: %v", err)
 	}
 	return streams, nil
+}
+
+// namedStreams returns a stream for each span, with the feed and the session name that the flags give it.
+func (c *replayCommand) namedStreams(spans []span.Span) ([]replay.Stream, error) {
+	if n := len(c.AsSession); n != 0 && n != len(spans) {
+		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(spans), n)
+	}
+	streams := make([]replay.Stream, len(spans))
+	for i, s := range spans {
+		streams[i] = replay.StreamOf(s)
+		streams[i].Convert = c.As != ""
+		if needs := c.needsMoldUDP64(); needs != "" && streams[i].Native() {
+			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, s, s.View.Feed().Name)
+		}
+	}
+	for i, name := range c.AsSession {
+		if cut, fits := replay.LoopSession(name, 1, int(c.Loop)); !fits {
+			return nil, usagef("--as-session and --loop: %v leaves no room for the number of the loop, as in %v; want a shorter name", name, cut)
+		}
+		streams[i].Session = name
+	}
+	return streams, nil
+}
+
+// assignServers checks that receivers and servers can tell the streams apart in each loop, and gives each stream its servers.
+func (c *replayCommand) assignServers(streams []replay.Stream) error {
+	if err := replay.CheckLoop(streams, int(c.Loop)); err != nil {
+		return usagef("--loop: %v", err)
+	}
+	sent := replay.InLoop(streams, 1, int(c.Loop)) // The number of a loop may replace the end of a name.
+	if err := replay.CheckNames(sent); err != nil {
+		return usagef("%v; give each its own name with --as-session, or its own --group", err)
+	}
+	if err := replay.AssignServers(sent, c.cfg.ServedChannels()); err != nil {
+		return usagef("%v", err)
+	}
+	for i := range streams {
+		streams[i].Servers = sent[i].Servers
+		streams[i].VenueChannel = c.cfg.VenueChannelOf(sent[i].Servers)
+	}
+	return nil
 }
 
 func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream, error) {
@@ -270,8 +319,6 @@ func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (k
 // needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
 func (c *replayCommand) needsMoldUDP64() string {
 	switch {
-	case c.Loop > 1:
-		return "--loop"
 	case len(c.AsSession) > 0:
 		return "--as-session"
 	case c.cfg.Packets == "repack":
@@ -281,7 +328,7 @@ func (c *replayCommand) needsMoldUDP64() string {
 }
 
 // play runs the replay beside its servers and the terminal, and reports on it.
-func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *replay.Network) error {
+func (c *replayCommand) play(ctx context.Context, cfg replay.Config) error {
 	node.RaiseProcs(1) // The player has a thread of its own.
 	player, err := replay.New(cfg)
 	if err != nil {
@@ -296,7 +343,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return err
 	}
 	groups, iface := services.Groups(), c.cfg.Defaults.Interface // The groups of the servers may be production's, too.
-	if !c.ToRecorded {
+	if !c.ToRecorded && !c.Source.IsSet() {
 		iface = replay.ProductionInterface(cfg.Streams, groups, iface)
 	}
 	if iface != "" {

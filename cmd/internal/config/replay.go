@@ -1,10 +1,15 @@
 package config
 
 import (
+	"cmp"
 	"math"
 	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode"
 
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 )
@@ -15,8 +20,43 @@ import (
 // Factor is a multiple of a speed. The word max is +Inf.
 type Factor float64
 
-// init registers the parser of a Factor, with its placeholder for the help and the form that an error asks for.
+// A Rate is how much a replay sends in a second.
+type Rate struct {
+	PerSecond float64 // 0 is no limit
+	Unit      pace.Unit
+}
+
+// rateUnits has the spellings in lower case, because m cannot mean milli here.
+var rateUnits = map[string]Rate{
+	"":    {1, pace.Messages},
+	"pps": {1, pace.Packets}, "kpps": {1e3, pace.Packets}, "mpps": {1e6, pace.Packets},
+	"bit": {1, pace.Bits}, "kbit": {1e3, pace.Bits}, "mbit": {1e6, pace.Bits}, "gbit": {1e9, pace.Bits},
+	"bps": {1, pace.Bits}, "kbps": {1e3, pace.Bits}, "mbps": {1e6, pace.Bits}, "gbps": {1e9, pace.Bits},
+}
+
+func parseRate(s string) (Rate, bool) {
+	s = strings.TrimSuffix(s, "/s")
+	digits := strings.TrimRightFunc(s, unicode.IsLetter)
+	r, isKnown := rateUnits[strings.ToLower(s[len(digits):])]
+	n, ok := parseNumber(strings.TrimSpace(digits))
+	r.PerSecond *= n
+	isInRange := r.PerSecond == 0 || pace.MinRate <= r.PerSecond && r.PerSecond <= pace.MaxRate
+	return r, ok && isKnown && isInRange && !strings.HasSuffix(s, "Bps") // Some write MBps for bytes.
+}
+
+// Loops is how often a replay plays its recordings. The word forever is replay.Forever.
+type Loops int
+
+// init registers the parsers, each with its placeholder for the help and the form that an error names.
 func init() {
+	addKind("RATE", "messages per second from 0.001 on, or a rate such as 200kpps or 1Gbit, or 0", parseRate)
+	addKind("N", "1..999999, or forever", func(s string) (Loops, bool) {
+		if s == "forever" {
+			return replay.Forever, true
+		}
+		n, err := strconv.Atoi(s)
+		return Loops(n), err == nil && 1 <= n && n <= 999_999
+	})
 	addKind("X", "0.001..1000, or max", func(s string) (Factor, bool) {
 		if s == "max" {
 			return Factor(math.Inf(1)), true
@@ -79,4 +119,15 @@ func (c checker) checkReplay() Faults {
 		}
 	}
 	return faults
+}
+
+// VenueChannelOf returns the options product= and channel= of a channel's request server, or of the shared one for "".
+func (c *Config) VenueChannelOf(channel string) (numbers feed.VenueChannel) {
+	for _, s := range c.Services() {
+		if options := s.Requests.Options(); s.Channel == channel {
+			numbers.Product = *cmp.Or(options.Product, new(uint32))
+			numbers.Channel = *cmp.Or(options.Channel, new(uint32))
+		}
+	}
+	return numbers
 }

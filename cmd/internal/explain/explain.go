@@ -18,6 +18,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// FixtureCaveat limits every verdict on a fixture.
+const FixtureCaveat = "fixture of some symbols with new numbers, and not the venue's feed"
+
 // RawCaveat limits every verdict on a raw feed.
 const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
@@ -41,7 +44,7 @@ const (
 )
 
 // labels has the order in which the reasons are printed, the most important one first.
-var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelStrays, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelLongChange, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
+var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelStrays, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelLongChange, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, FixtureCaveat, RawCaveat, labelUnknownSender}
 
 // VerdictLine is the last line of capture, import and sessions.
 func VerdictLine(list []store.Summary) string {
@@ -197,6 +200,9 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(labelLive, "")
 	case !r.HasEnd:
 		add(labelNoEnd, "")
+	}
+	if r.IsFixture {
+		add(FixtureCaveat, "")
 	}
 	if r.IsRaw() {
 		add(RawCaveat, "")

@@ -212,6 +212,7 @@ export interface ReplayStatus {
   end_time: Time;
   percent: number;
   pace: 'speed' | 'rate' | 'max';
+  rate_unit?: 'messages' | 'packets' | 'bits';
   speed: number;
   late: boolean;
   late_seconds: number;

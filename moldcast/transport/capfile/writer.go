@@ -41,8 +41,10 @@ var (
 	senderIPv6 = netip.MustParseAddr("2001:db8::123")
 )
 
-// IsWriter reports whether a sender is the one that a Writer puts into its frames.
-func IsWriter(sender netip.Addr) bool { return sender == senderIPv4 || sender == senderIPv6 }
+// IsWriter reports whether a sender is one that a Writer puts into its frames.
+func IsWriter(sender netip.Addr) bool {
+	return sender == senderIPv4 || sender == senderIPv6 || sender == moldcast.FixtureSender
+}
 
 // Writer writes UDP datagrams to a pcap or pcapng file. The archive keeps no Ethernet, IP or UDP headers, so the Writer
 // makes up valid ones, with which tcpreplay can send the file to a real receiver. The package doc describes the frames. The
@@ -73,6 +75,9 @@ func NewWriter(w io.Writer, f Format) (x *Writer, err error) {
 	return nil, fmt.Errorf("format %q: want pcap or pcapng", f)
 }
 
+// MarkAsFixture makes moldcast.FixtureSender the sender of all frames. Call it before Write, which then takes only IPv4 groups.
+func (w *Writer) MarkAsFixture() { w.enc.sender = moldcast.FixtureSender }
+
 // Write writes one datagram to dst. Its payload is the concatenation of the parts.
 // It returns ErrTooLong, ErrPcapTime or a write error.
 func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]byte) error {
@@ -82,6 +87,9 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 	}
 	limit := moldcast.MaxDatagram
 	if dst.Addr().Unmap().Is6() {
+		if w.enc.sender.IsValid() {
+			return fmt.Errorf("the mark of a fixture needs an IPv4 group, and not %v; add --group G:P", dst)
+		}
 		limit = 65535 - dissect.UDPSize // In IPv6, the length does not include the IP header.
 	}
 	if size > limit {
@@ -161,6 +169,7 @@ func (w *Writer) Flush() error { return w.w.Flush() }
 
 // encoder builds Ethernet frames from cached headers. It is much faster than gopacket's layers.
 type encoder struct {
+	sender netip.Addr // replaces senderIPv4, unless it is zero
 	dst    netip.AddrPort
 	head   []byte // holds the headers for dst, with zero lengths and checksums
 	udp    int    // offset of the UDP header in head
@@ -188,7 +197,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	b := append(append(e.head[:0], macOf(a)...), senderMAC[:]...)
 	var addrs []byte
 	if a.Is4() {
-		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
+		addrs = append(cmp.Or(e.sender, senderIPv4).AsSlice(), a.AsSlice()...)
 		// The IP header up to its addresses. 0x45 is version 4 with 5 words, and 0x60 below is version 6.
 		b = append(be.AppendUint16(b, dissect.EtherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, dissect.ProtoUDP, 0, 0)
 		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[dissect.EtherSize:], 0))

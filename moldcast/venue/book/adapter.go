@@ -146,6 +146,7 @@ type rule struct {
 	market, decimals                field
 	stream, firm                    field // Messages with the same value of stream are in the order of their times.
 	number, nextNumber              field // NYSE numbers the messages of each symbol.
+	partition                       field // of NYSE's matching engine; each announces its own seconds
 
 	hasLongPrice  bool  // The price has 8 bytes. Only such a price can be too high.
 	unit          Price // the price of 1 in the message; 0 if that depends on the symbol
@@ -183,12 +184,15 @@ func newVenue(p *fields.Protocol, a adapter) *venue {
 }
 
 // ignoringRule returns the rule of a type that changes no book. It reads only the time and the symbol, which put the
-// message in order with the others.
+// message in order with the others, and let a Filter select it.
 func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 	timestamp := p.Place(code, "timestamp")
-	r := &rule{length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp)}
+	r := &rule{
+		length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp),
+		symbol: v.symbolField(p.Place(code, "symbol")), key: v.field(p.Place(code, "symbol_index")),
+	}
 	if r.timestamp.exists() {
-		r.stream = v.symbolField(p.Place(code, "symbol"))
+		r.stream = r.symbol
 	}
 	return r
 }
@@ -226,6 +230,7 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 		firm:          named("mpid", "participant", "firm"),
 		number:        named("symbol_seq"),
 		nextNumber:    named("next_symbol_seq"),
+		partition:     named("system"),
 		notice:        slices.Index(v.notices, code),
 		keepsPriority: placedCondition{row.keepsPriority, place(row.keepsPriority.field).Offset},
 	}

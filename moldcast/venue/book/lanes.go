@@ -81,6 +81,11 @@ func (bs *Books) Apply(m *Message) *Event {
 	if b == nil { // The message names no book that is kept here, so route has done all that it means.
 		return &bs.event
 	}
+	return bs.applyTo(b, m)
+}
+
+// applyTo applies a message to the book that route has found.
+func (bs *Books) applyTo(b *Book, m *Message) *Event {
 	l := &bs.lanes[b.target().lane]
 	l.apply(b, m)
 	bs.collect(l)

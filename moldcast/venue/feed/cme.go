@@ -72,5 +72,12 @@ func (CME) Parse(b []byte, p *Packet) (err error) {
 	return nil
 }
 
-// Append implements Framing.
-func (CME) Append(dst []byte, p *Packet) []byte { return Raw{}.Append(dst, p) }
+// Append implements Framing. The stored datagram gets the number p.First, which differs from its own in a repeated replay.
+func (CME) Append(dst []byte, p *Packet) []byte {
+	at := len(dst)
+	dst = Raw{}.Append(dst, p)
+	if len(dst)-at >= cmeHeader && p.First != 0 {
+		le.PutUint32(dst[at:], uint32(OnWire(p.First)))
+	}
+	return dst
+}

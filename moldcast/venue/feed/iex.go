@@ -98,11 +98,9 @@ func (IEX) Parse(b []byte, p *Packet) error {
 
 // Append implements Framing.
 func (IEX) Append(dst []byte, p *Packet) []byte {
-	var session [4]byte
-	_, _ = hex.Decode(session[:], p.Session[:8])    // Parse has written these digits.
 	dst = le.AppendUint32(dst, p.Header.Flags<<8|1) // the version 1, the reserved byte and the protocol
 	dst = le.AppendUint32(dst, p.Unit)
-	dst = le.AppendUint32(dst, be.Uint32(session[:]))
+	dst = le.AppendUint32(dst, iexSessionNumber(p.Session))
 	dst = le.AppendUint16(dst, uint16(len(p.Msgs.Framed())))
 	dst = le.AppendUint16(dst, uint16(p.Msgs.Len()))
 	dst = le.AppendUint64(dst, p.Header.Offset)
@@ -113,6 +111,12 @@ func (IEX) Append(dst []byte, p *Packet) []byte {
 		dst = append(le.AppendUint16(dst, uint16(len(message))), message...)
 	}
 	return dst
+}
+
+func iexSessionNumber(s moldcast.Session) uint32 {
+	var number [4]byte
+	_, _ = hex.Decode(number[:], s[:8]) // Parse has written these digits.
+	return be.Uint32(number[:])
 }
 
 // isIEXEnd reports whether a message is the system event "End of Messages".

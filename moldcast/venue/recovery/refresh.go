@@ -145,7 +145,7 @@ func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
 	}
 	var m []byte
 	for _, order := range r.orders[index] {
-		m = appendNYSEOrder(m[:0], &r.image.Orders[order], symbol)
+		m = appendNYSERefreshOrder(m[:0], &r.image.Orders[order], symbol)
 		p.add(m)
 	}
 	p.flush()
@@ -168,10 +168,20 @@ func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
 	return packets
 }
 
-func appendNYSEOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
+func appendNYSERefreshOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	dst = le.AppendUint16(dst, nyseOrderRefreshSize)
 	dst = le.AppendUint16(dst, nyseOrderRefresh)
 	dst = le.AppendUint32(dst, uint32(o.Time/second))
+	return appendNYSEOrderFields(dst, o, symbol)
+}
+
+// appendNYSEOrder appends an Add Order of the live feed, which lacks the seconds.
+func appendNYSEOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
+	const size, addOrder = nyseOrderRefreshSize - 4, 100
+	return appendNYSEOrderFields(le.AppendUint16(le.AppendUint16(dst, size), addOrder), o, symbol)
+}
+
+func appendNYSEOrderFields(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	dst = le.AppendUint32(dst, uint32(o.Time%second))
 	dst = le.AppendUint32(dst, symbol.Key) // its index
 	dst = le.AppendUint32(dst, o.Number)   // the symbol's sequence number

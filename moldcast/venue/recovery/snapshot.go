@@ -20,6 +20,25 @@ const second = moldcast.Stamp(time.Second)
 
 var sideCodes = [...]byte{book.Bid: 'B', book.Ask: 'S'}
 
+// AppendOrder appends the message with which the live feed adds an open order. The protocol must show single orders.
+func AppendOrder(dst []byte, p *fields.Protocol, o *book.Order, symbol *book.Symbol) []byte {
+	return orderEncoders[p](dst, o, symbol)
+}
+
+var orderEncoders = map[*fields.Protocol]func([]byte, *book.Order, *book.Symbol) []byte{
+	fields.ITCH: appendITCHOrder, fields.PITCH: appendCboeOrder, fields.Pillar: appendNYSEOrder, fields.DEEPPlus: appendIEXOrder,
+}
+
+// appendIEXOrder appends an Add Order of DEEP+ 1.04.
+func appendIEXOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
+	dst = append(dst, 'a', [...]byte{book.Bid: '8', book.Ask: '5'}[o.Side])
+	dst = le.AppendUint64(dst, uint64(o.Time))
+	dst = appendText(dst, symbol.Name, 8, ' ')
+	dst = le.AppendUint64(dst, o.ID)
+	dst = le.AppendUint32(dst, o.Size)
+	return le.AppendUint64(dst, uint64(o.Price/priceUnit))
+}
+
 // LastOnWire returns the 32-bit number of the message before next, or 0 if there is none.
 func LastOnWire(next moldcast.Seq) uint32 {
 	if next <= 1 {

@@ -81,7 +81,7 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 	}
 	for i := range image.Orders {
 		order := &image.Orders[i]
-		s.addOrder(order, image.Symbols[order.Symbol].Name)
+		s.addOrder(order, &image.Symbols[order.Symbol])
 	}
 	if image.Time != 0 { // The feed's next messages count from this second.
 		s.setSecond(timeOfDay(image.Time))
@@ -106,25 +106,31 @@ func (s *spinWriter) setSecond(t time.Duration) {
 	s.blocks.add(le.AppendUint32([]byte{cboeNumberSize, cboeTime}, uint32(t/time.Second)))
 }
 
-func (s *spinWriter) addOrder(o *book.Order, symbol string) {
-	t := timeOfDay(o.Time)
-	s.setSecond(t)
+func (s *spinWriter) addOrder(o *book.Order, symbol *book.Symbol) {
+	s.setSecond(timeOfDay(o.Time))
+	s.message = appendCboeOrder(s.message[:0], o, symbol)
+	s.blocks.add(s.message)
+}
+
+// appendCboeOrder appends an Add Order, which counts from the second of o.Time.
+func appendCboeOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	firm := firmOf(o)
 	layout := cboeLongOrder
-	if firm != "" || len(symbol) > layout.symbolSize {
+	if firm != "" || len(symbol.Name) > layout.symbolSize {
 		layout = cboeExpandedOrder
 	}
-	m := append(s.message[:0], 0, layout.kind) // The packer sets the length.
-	m = le.AppendUint32(m, uint32(t-s.second))
-	m = le.AppendUint64(m, o.ID)
-	m = append(m, sideCodes[o.Side])
-	m = le.AppendUint32(m, o.Size)
-	m = appendText(m, symbol, layout.symbolSize, ' ')
-	m = le.AppendUint64(m, uint64(o.Price/priceUnit))
-	m = append(m, cboeDisplayed)
-	m = appendText(m, firm, layout.firmSize, ' ')
-	s.blocks.add(m)
-	s.message = m
+	start := len(dst)
+	dst = append(dst, 0, layout.kind)
+	dst = le.AppendUint32(dst, uint32(o.Time%second))
+	dst = le.AppendUint64(dst, o.ID)
+	dst = append(dst, sideCodes[o.Side])
+	dst = le.AppendUint32(dst, o.Size)
+	dst = appendText(dst, symbol.Name, layout.symbolSize, ' ')
+	dst = le.AppendUint64(dst, uint64(o.Price/priceUnit))
+	dst = append(dst, cboeDisplayed)
+	dst = appendText(dst, firm, layout.firmSize, ' ')
+	dst[start] = byte(len(dst) - start)
+	return dst
 }
 
 // A cboeOrderLayout is a form of Add Order. Only the expanded one has room for a firm or a long symbol.

@@ -3,7 +3,6 @@ package block
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -192,6 +191,28 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	if buf == nil {
 		buf = new(Buffer)
 	}
+	all, packets := d.decodeMessages(buf, data, limit)
+	if d.in.err != nil {
+		return nil, d.in.err
+	}
+	buf.pieces = resized(buf.pieces, packets)
+	d.readPackets(buf.pieces, all)
+	d.in.close()
+	if d.in.err != nil {
+		return nil, d.in.err
+	}
+	return buf.pieces, nil
+}
+
+// DecodeMessages is Decode for a reader that needs neither the packets nor their numbers and times. It skips their columns,
+// and returns the messages in new memory.
+func (d *Decoder) DecodeMessages(data []byte, limit int) (moldcast.Messages, error) {
+	all, _ := d.decodeMessages(new(Buffer), data, limit)
+	return all, d.in.err
+}
+
+// decodeMessages reads the block up to the columns of its packets, and returns their number too. It leaves a failure in d.in.err.
+func (d *Decoder) decodeMessages(buf *Buffer, data []byte, limit int) (all moldcast.Messages, packets int) {
 	limit = max(0, min(limit, MaxSize))
 	d.in.err = nil
 	in := input{data, &d.in.firstError}
@@ -199,7 +220,8 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	if f := in.byte(); f == formatParts {
 		readMessages = d.readParts
 	} else if f != formatWhole {
-		return nil, fmt.Errorf("%w: its format is %d, want %d or %d", ErrInvalid, f, formatWhole, formatParts)
+		in.fail("its format is %d, want %d or %d", f, formatWhole, formatParts)
+		return all, 0
 	}
 	var h header
 	h.size = in.number("the size", limit)
@@ -207,20 +229,11 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	h.packets = in.number("the number of packets", min(h.messages, limit/minPacketSize))
 	d.in.open(in, h)
 	if d.in.err != nil {
-		return nil, d.in.err
+		return all, 0
 	}
 	// The decoder reads and writes whole words, so the messages need padding on both sides.
-	buf.framed, buf.pieces = resized(buf.framed, padding+h.size+padding), resized(buf.pieces, h.packets)
-	framed := readMessages(h, buf.framed)
-	if d.in.err != nil {
-		return nil, d.in.err
-	}
-	d.readPackets(buf.pieces, moldcast.MessagesOf(framed, h.messages))
-	d.in.close()
-	if d.in.err != nil {
-		return nil, d.in.err
-	}
-	return buf.pieces, nil
+	buf.framed = resized(buf.framed, padding+h.size+padding)
+	return moldcast.MessagesOf(readMessages(h, buf.framed), h.messages), h.packets
 }
 
 // resized returns a slice of n elements with any content. It reuses s if it can.

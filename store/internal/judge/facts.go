@@ -138,7 +138,7 @@ type Contents struct {
 
 	IsUnreadable bool   // it has a fault that Faults cannot describe
 	LostPackets  uint64 // counts lost packets that have no sequence numbers
-	IsRaw        bool   // the feed has no numbers, so a loss on the network does not show
+	IsRaw        bool   // it has no numbers of the venue, so a loss on the network does not show
 	IsUnsynced   bool   // some of it is not durable or not uploaded yet
 }
 

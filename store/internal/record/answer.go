@@ -23,20 +23,29 @@ func (a *Answer) Add(p moldcast.Piece) bool {
 		return false
 	}
 	msgs := Clip(p, ledger.Onward(a.Next)).Msgs // the messages of p from a.Next on
-	if msgs.Len() > a.Count || len(msgs.Framed()) > a.Size {
-		n := msgs.Fit(a.Count, a.Size)
-		if isEmpty := a.Next == a.First; isEmpty {
-			n = max(n, 1)
-		}
-		msgs, _ = msgs.Split(n)
-		a.Count = n // It falls to 0 below, because nothing may follow a packet that was cut.
+	left := msgs.Len()
+	if left > a.Count || len(msgs.Framed()) > a.Size {
+		msgs, _ = msgs.Split(a.atLeast(msgs.Fit(a.Count, a.Size)))
 	}
+	a.take(msgs, left)
+	return a.Count > 0
+}
+
+// atLeast returns how many messages are added if n of them fit.
+func (a *Answer) atLeast(n int) int {
+	if isEmpty := a.Next == a.First; isEmpty {
+		return max(n, 1)
+	}
+	return n
+}
+
+// take appends the leading ones of so many offered messages. Nothing may follow unless they are all.
+func (a *Answer) take(msgs moldcast.Messages, offered int) {
 	a.Framed = append(a.Framed, msgs.Framed()...)
 	a.Next += moldcast.Seq(msgs.Len())
 	a.Count -= msgs.Len()
 	a.Size -= len(msgs.Framed())
-	if a.Size < moldcast.LengthSize { // Not even an empty message fits.
+	if msgs.Len() < offered || a.Size < moldcast.LengthSize { // Not even an empty message fits.
 		a.Count = 0
 	}
-	return a.Count > 0
 }

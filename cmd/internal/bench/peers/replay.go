@@ -1,11 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,11 +23,11 @@ import (
 // table. The limit of a row applies to our value divided by that of the other tool, or to our value if it names no tool.
 // s.scaled multiplies an amount by the length of a run in seconds.
 
-// replay measures the lateness and the top speed. Both tools send the same packets as raw frames over the veth pair, and may use both cores.
+// replay measures the lateness and the top speed. Both tools send the same packets over the veth pair, and may use both cores.
 func (s *benchmark) replay() {
 	pinSelf(bothCores)
 	const tool = "`tcpreplay`"
-	own := moldtape(archiveDir, "replay", "BENCH", "--group", group.String(), "--interface", sendInterface, "--linger", "0s", "--set", "tx=packet")
+	own := replayOf("packet", "BENCH", "--group", group.String())
 	feed := prepareReplay(s.scaled(40_000))
 	m := s.medians(
 		func() []float64 { return observe(own, feed) },
@@ -40,13 +42,31 @@ func (s *benchmark) replay() {
 	s.add(row{figure: "the same, p99", unit: " ms", own: ours[p99], tool: tool, other: theirs[p99], lowerIsBetter: true, limit: 0.02})
 	s.add(row{figure: "drift of that replay", unit: " %", own: ours[drift], lowerIsBetter: true, limit: 0.05})
 
-	n := len(prepareReplay(s.scaled(300_000)).Pieces)
-	m = s.medians(
-		func() []float64 { return topSpeed(append(own, "--speed", "max"), n) },
-		func() []float64 {
-			return topSpeed([]string{"tcpreplay", "-q", "-K", "-t", "-i", sendInterface, pcapFile}, n)
-		})
-	s.add(row{figure: "top speed of a replay, packets/s", own: m[0][0], tool: "`tcpreplay -K -t`", other: m[1][0], limit: 1.15})
+	s.topSpeeds(small, s.scaled(600_000))
+	s.topSpeeds(packing{"full packets", 42}, s.scaled(200_000))
+}
+
+// topSpeeds compares both ways of sending with tcpreplay, for about so many packets.
+func (s *benchmark) topSpeeds(p packing, packets int) {
+	feed := bench.Generate(int(float64(packets)*p.messages), p.messages)
+	writeArchive(feed, feed.Messages)
+	export()
+	own := func(tx string) []string {
+		return append(replayOf(tx, "BENCH", "--group", group.String()), "--speed", "max")
+	}
+	timed := func(argv ...string) func() []float64 {
+		return func() []float64 { return topSpeed(argv, len(feed.Pieces)) }
+	}
+	m := s.medians(timed(own("packet")...), timed(own("udp")...), timed("tcpreplay", "-q", "--topspeed", "--preload-pcap", "-i", sendInterface, pcapFile))
+	const tool = "`tcpreplay --topspeed --preload-pcap`"
+	s.add(row{figure: fmt.Sprintf("top speed with `tx: packet`, packets/s (%s)", p.name), own: m[0][0], tool: tool, other: m[2][0], limit: 2})
+	s.add(row{figure: "the same with `tx: udp`", own: m[1][0], tool: tool, other: m[2][0], limit: 1})
+	capture(own("packet"), feed)
+}
+
+// replayOf returns the command line of a replay over the veth pair.
+func replayOf(tx string, args ...string) []string {
+	return moldtape(archiveDir, append([]string{"replay", "--interface", sendInterface, "--linger", "0s", "--set", "tx=" + tx}, args...)...)
 }
 
 // prepareReplay writes an archive and a pcap of n packets at 10,000 packets per second.
@@ -76,16 +96,25 @@ func prepareReplay(n int) *bench.Feed {
 	return feed
 }
 
-// observe runs a replay of feed while tcpdump records when its packets arrive. It returns the figures of lateness.
+// observe runs a replay of feed, and returns the figures of lateness.
 func observe(argv []string, feed *bench.Feed) []float64 {
+	return lateness(feed.Pieces, capture(argv, feed))
+}
+
+// capture runs a replay of feed while tcpdump records it. It returns the packets, which must be those of feed.
+func capture(argv []string, feed *bench.Feed) []moldcast.Piece {
 	const file = "observed.pcap"
 	withMessages := portFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // the message count: no heartbeat, no End of Session
-	observer := serve([]string{"tcpdump", "-i", receiveInterface, "-n", "-p", "--time-stamp-precision=nano", "-s", "512", "-B", "65536",
+	observer := serve([]string{"tcpdump", "-i", receiveInterface, "-n", "-p", "--time-stamp-precision=nano", "-s", "4096", "-B", "1048576",
 		"-Z", "root", "-c", strconv.Itoa(len(feed.Pieces)), "-w", file, withMessages}, "listening on")
 	defer observer.kill()
 	start(bothCores, argv).wait()
 	observer.wait() // It exits when all packets have arrived.
-	return lateness(feed.Pieces, must(bench.ReadFile(file, nil, math.MaxInt)).Pieces)
+	observed := must(bench.ReadFile(file, nil, math.MaxInt)).Pieces
+	if !slices.EqualFunc(observed, feed.Pieces, func(a, b moldcast.Piece) bool { return bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed()) }) {
+		check(fmt.Errorf("the %d packets that arrived are not the %d of the recording", len(observed), len(feed.Pieces)))
+	}
+	return observed
 }
 
 // lateness compares the times of packets with their schedule, which begins at the
@@ -93,9 +122,6 @@ func observe(argv []string, feed *bench.Feed) []float64 {
 // percent. The drift is how much later the last tenth is than the first, per time between them.
 func lateness(scheduled, observed []moldcast.Piece) []float64 {
 	n := len(scheduled)
-	if len(observed) != n {
-		check(fmt.Errorf("%d of %d packets arrived", len(observed), n))
-	}
 	var deviations []float64
 	tenth, gained := n/10, 0.0 // gained is the mean lateness of the last tenth minus that of the first.
 	for i := range n {

@@ -86,7 +86,8 @@ export function replayView(status, here) {
  * @param {Progress} progress
  */
 function progressTiles(status, {position, end}) {
-  const loop = status.loops > 1 && `loop ${status.loop} of ${status.loops}, `;
+  const ofLoops = status.loops > 0 ? ` of ${status.loops}` : ''; // 0 means forever.
+  const loop = status.loops !== 1 && `loop ${status.loop}${ofLoops}, `;
   return tiles(
     tile('Position', clock(position, 'HH:MM:SS.n'.length), date(position)),
     tile('Progress', `${status.percent.toFixed(1)}%`, ['of the messages, ', loop, `ends at ${clock(end)}`]),
@@ -97,10 +98,10 @@ function progressTiles(status, {position, end}) {
 }
 
 /** @param {api.ReplayStatus} status */
-function speedTile({pace, speed}) {
-  // The pace decides what speed means: messages per second for "rate", and otherwise a multiple of the recorded pace.
+function speedTile({pace, speed, rate_unit}) {
+  // The pace decides what speed means: units per second for "rate", and otherwise a multiple of the recorded pace.
   if (pace === 'max') return tile('Speed', 'maximum', 'without pacing');
-  if (pace === 'rate') return tile('Speed', `${number(speed)}/s`, 'messages');
+  if (pace === 'rate') return tile('Speed', `${number(speed)}/s`, rate_unit);
   return tile('Speed', `${Number(speed.toPrecision(4))}×`, 'of the recorded pace');
 }
 
