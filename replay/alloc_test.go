@@ -62,7 +62,7 @@ func runningConductor(t testing.TB, c Config) *conductor {
 	for !cd.ahead.full.Load() {
 		<-p.wake
 	}
-	t.Cleanup(cd.ahead.close)
+	t.Cleanup(func() { cd.ahead.close() })
 	return cd
 }
 

@@ -70,6 +70,9 @@ func recordFeed(t *testing.T, a *store.Archive, channel string, f moldcast.Feed,
 		} else if _, err := w.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: at, Arrival: at, Header: p.Header}); err != nil {
 			t.Fatal(err)
 		}
+		if p.Last {
+			w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: next, Stamp: at})
+		}
 	}
 	if err := w.Close(); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 )
@@ -78,6 +79,10 @@ func New(c Config) (*Player, error) {
 		if c.Loop > 1 && s.Native() {
 			if err := s.prepareLoops(); err != nil {
 				return nil, err
+			}
+			if feed.RenewalOf(s.sentFeed()) != feed.BySession && s.Range.First > s.View.Extent().First {
+				c.Log.Warn("each later loop begins with empty books, and lacks the orders from before the range", "recording", s.View.Ref().String(),
+					"help", "--symbol restates the open orders of a stock exchange in each loop")
 			}
 		}
 	}

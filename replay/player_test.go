@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -135,7 +136,7 @@ func TestClockStartsWhenReadAheadEnds(t *testing.T) {
 func TestClockStartsWhenReadAheadIsFull(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		// Two packets fill a chunk.
-		const n, full = 60, 2 * chunks
+		const n, full = 60, 2 * minChunks
 		tp := new(tape)
 		for i := range n {
 			tp.add(moldcast.Seq(i+1), 1, int64(i)*10*ms, 60000)
@@ -696,14 +697,11 @@ func TestLoopSessionAppendsTheLoopNumber(t *testing.T) {
 		base        string
 		loop, loops int
 		want        string
-	}{{"A", 1, 1, "A"}, {"A", 3, 9, "A3"}, {"A", 3, 10, "A03"}, {"EIGHTLET", 99, 99, "EIGHTLET99"}, {"EIGHTLET", 1, 100, ""}, {"%20", 1, 2, "1"}} {
-		got, err := LoopSession(name(tt.base), tt.loop, tt.loops)
-		if tt.want == "" {
-			if !errors.Is(err, ErrConfig) {
-				t.Errorf("%+v: %v", tt, err)
-			}
-		} else if err != nil || got != name(tt.want) {
-			t.Errorf("%+v: %s, %v", tt, got, err)
+	}{{"A", 1, 1, "A"}, {"A", 3, 9, "A3"}, {"A", 3, 10, "A03"}, {"EIGHTLET", 99, 99, "EIGHTLET99"}, {"%20", 1, 2, "1"},
+		{"EIGHTLET", 1, 100, "EIGHTLE001"}, {"A", 12, Forever, "A000012"}, {"000010059B", 1_000_002, Forever, "0000000002"}} {
+		got, fits := LoopSession(name(tt.base), tt.loop, tt.loops)
+		if got != name(tt.want) || fits != (tt.base == "%20" || strings.HasPrefix(tt.want, tt.base)) {
+			t.Errorf("%+v: %s, %v", tt, got, fits)
 		}
 	}
 }
@@ -909,19 +907,18 @@ func TestOriginalNeverExceedsADatagram(t *testing.T) {
 	})
 }
 
-func TestInvalidConfigIsRefused(t *testing.T) {
-	w := newWire(t)
-	ok := func() Config { return Config{Streams: []Stream{train(0).stream(w)}} }
-	for i, spoil := range []func(*Config){
-		func(c *Config) { c.Loop = 1000 }, // SESSIONA1000 is too long
-	} {
-		c := ok()
-		spoil(&c)
-		if _, err := New(c); !errors.Is(err, ErrConfig) {
-			t.Errorf("case %d: %v", i, err)
-		}
-	}
-	if _, err := New(ok()); err != nil {
+func TestAFeedThatCannotBeginAgainIsNotLooped(t *testing.T) {
+	s := recordFeed(t, newArchive(t), "raw", moldcast.Feed{Name: "raw"}, arrival{0, 0, []byte("a")})
+	if _, err := New(Config{Streams: []Stream{s}, Loop: 2}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "--as moldudp64") {
 		t.Error(err)
+	}
+	s.Convert = true
+	if _, err := New(Config{Streams: []Stream{s}, Loop: 2}); err != nil {
+		t.Error(err)
+	}
+	a := newArchive(t)
+	takes := []Stream{recordFeed(t, a, "cboe.1", cboe, arrival{0, 0, pitch(1, "a")}), recordFeed(t, a, "cboe.1", cboe, arrival{9, 0, pitch(1, "b")})}
+	if _, err := New(Config{Streams: takes, Loop: 2}); !errors.Is(err, ErrConfig) {
+		t.Errorf("two takes whose numbers cannot continue: %v", err)
 	}
 }

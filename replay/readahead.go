@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	chunks     = 16   // how many a read-ahead has
-	chunkItems = 4096 // most items of a chunk
+	minChunks  = 16      // of a read-ahead
+	chunkBytes = 1 << 20 // of the datagrams of a chunk, unless Config.ReadAhead is small
+	chunkItems = 4096    // most items of a chunk
 
 	repackWait = time.Millisecond       // most real time that a message waits for a fuller packet
 	holePoll   = 200 * time.Millisecond // interval of the checks whether a hole was filled
@@ -64,6 +65,7 @@ type readAhead struct {
 // startReadAhead reuses the memory of spare, which may have fewer chunks than it needs.
 func (p *Player) startReadAhead(from origin, speed float64, spare []chunk) *readAhead {
 	ctx, cancel := context.WithCancel(context.Background())
+	chunks := max(minChunks, p.cfg.ReadAhead/chunkBytes)
 	r := &readAhead{player: p, streams: *p.streams.Load(), windows: *p.windows.Load(), cancel: cancel, ready: make(chan chunk, chunks), free: make(chan chunk, chunks)}
 	for _, c := range append(spare, make([]chunk, chunks)...)[:chunks] {
 		r.free <- c
@@ -181,7 +183,7 @@ func (r *readAhead) add(ctx context.Context, f *track) error {
 			return ctx.Err()
 		}
 		c.items = slices.Grow(c.items[:0], chunkItems)
-		c.arena = slices.Grow(c.arena[:0], max(r.player.cfg.ReadAhead/chunks, 2*moldcast.MaxDatagram))
+		c.arena = slices.Grow(c.arena[:0], max(r.player.cfg.ReadAhead/cap(r.free), 2*moldcast.MaxDatagram))
 	}
 	at := len(c.arena)
 	if it.kind == packet && f.encoder == nil { // A MoldUDP64 packet still lacks its header.

@@ -22,8 +22,8 @@ import (
 // These limits bound the memory for reading, however many recordings are loaded.
 const (
 	openTables   = 64  // segments that are kept open
-	cachedBlocks = 128 // decoded blocks that are kept as packets, about 64 MB
-	cachedFlats  = 128 // and those that are kept only as messages, for requests, about 38 MB
+	cachedBlocks = 128 // decoded blocks that are kept as packets, which take up to 0.8 MB each
+	cachedFlats  = 192 // and those that are kept only as messages, for requests, which take 0.2 MB
 )
 
 // A viewOwner does for a View what concerns the whole archive. It is all that a View knows of the layers above it.

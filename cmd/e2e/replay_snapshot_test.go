@@ -40,6 +40,7 @@ type snapshotDay struct {
 	messages  [][]byte
 	dir       string
 	password  string
+	session   string // in the login of GLIMPSE
 	refreshes string // NYSE's group
 }
 
@@ -48,7 +49,7 @@ func forEachSnapshotService(t *testing.T, test func(*testing.T, snapshotDay)) {
 	for protocol, login := range map[string]string{"ITCH": "user:secret", "PITCH": "0001:FIRM:secret", "Pillar": "FIRM"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			d := snapshotDay{t: t, protocol: protocol, dir: t.TempDir(), password: "secret", refreshes: newGroup(t, 12)}
+			d := snapshotDay{t: t, protocol: protocol, dir: t.TempDir(), password: "secret", session: "FLOW", refreshes: newGroup(t, 12)}
 			d.datagrams = flowtest.Encode(flowtest.Venues[protocol](), generatedFlow())
 			writeDatagrams(t, filepath.Join(d.dir, "day.pcap"), d.datagrams)
 			Run(t, d.dir, 0, "import", "day.pcap", "--channel", "day")
@@ -78,7 +79,7 @@ func (d snapshotDay) snapshot(ready map[string]any) snapshottest.Snapshot {
 	defer c.Close()
 	switch d.protocol {
 	case "ITCH":
-		return c.Glimpse("user", d.password, "FLOW")
+		return c.Glimpse("user", d.password, d.session)
 	case "PITCH":
 		return c.Spin("0001", "FIRM", d.password)
 	}

@@ -319,9 +319,9 @@ func pitchEvents(t *testing.T, messages [][]byte, midnight time.Time) (events []
 }
 
 // storedMessages returns the messages of the latest recording, without any decoding.
-func storedMessages(t *testing.T, dir string) (messages [][]byte) {
+func storedMessages(t *testing.T, dir string, args ...string) (messages [][]byte) {
 	t.Helper()
-	for file := bytes.NewReader(Exported(t, dir, "latest")); file.Len() > 0; {
+	for file := bytes.NewReader(Exported(t, dir, "latest", args...)); file.Len() > 0; {
 		var size uint16
 		mustSucceed(t, binary.Read(file, binary.BigEndian, &size))
 		message := make([]byte, size)

@@ -93,22 +93,25 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	return c.withSource(ctx, sourceNames{names: names, needed: needed}, func(a *store.Archive, names []string) error {
-		spans, err := c.findSpans(a, names, c.RangeFlags, span.Together)
+		spans, err := c.selectSpans(a, names)
 		if err != nil {
 			return err
 		}
-		c.noteRange(spans)
 		return c.withFixtures(ctx, spans, symbols, func(spans []span.Span) error { return c.replay(ctx, cfg, spans) })
 	})
 }
 
-// noteRange explains a range that may not be what the user expects.
-func (c *replayCommand) noteRange(spans []span.Span) {
+func (c *replayCommand) selectSpans(a *store.Archive, names []string) ([]span.Span, error) {
+	spans, err := c.findSpans(a, names, c.RangeFlags, span.Together)
+	if err != nil {
+		return nil, err
+	}
 	// Numbers is the range before the limits of time, and Seqs the range after them.
 	skipsMessages := func(s span.Span) bool { return s.Seqs.First != s.Numbers.First }
 	if c.FromTime.IsSet() && !slices.ContainsFunc(spans, skipsMessages) {
 		c.notef("moldtape: --from-time %v skips no message; the time zone is %v, and --tz changes it", c.FromTime, c.zone)
 	}
+	return spans, nil
 }
 
 func (c *replayCommand) replay(ctx context.Context, cfg replay.Config, spans []span.Span) (err error) {

@@ -99,7 +99,11 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 			e.stderr = term.NewStderr(&stderr)
 			e.stderr.WaitUntil = t.Context()
 			c := &replayCommand{env: e, RangeFlags: tt.flags, Group: []replay.Destination{{Addr: lineA}}}
-			streams, err := c.selectStreams(a, []string{ref.String()})
+			spans, err := c.selectSpans(a, []string{ref.String()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			streams, err := c.streamsOf(spans)
 			if tt.want.Empty() && errors.Is(err, errNothingSelected) {
 				return
 			}
@@ -126,10 +130,18 @@ func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
 		t.Fatal(err)
 	}
 	for args, want := range map[string]string{
-		"--as-session X":               "--as-session needs MoldUDP64",
-		"--set packets=repack":         "add --as moldudp64",
-		"--as-received":                "record_lines=true",
-		"--as-received --as moldudp64": "sends the lines unchanged",
+		"--as-session X":                   "--as-session needs MoldUDP64",
+		"--set packets=repack":             "add --as moldudp64",
+		"--symbol ES":                      "cannot be cut down to symbols",
+		"--symbol ES --as-received":        "want no --symbol",
+		"--source recorded":                "want --interface NAME",
+		"--source recorded --interface lo": "has no stored IPv4 sender",
+		"--source 10.1.1.1 --interface lo": "want multicast groups",
+		"--source 10.1.1.1:5000":           "without a port",
+		"--loop always":                    "or forever",
+		"--rate 10MBps":                    "200kpps or 1Gbit",
+		"--as-received":                    "record_lines=true",
+		"--as-received --as moldudp64":     "sends the lines unchanged",
 	} {
 		code, _, stderr := runCLI(t, a.Dir(), strings.Fields("replay 20260302 --group 127.0.0.1:9 "+args)...)
 		if code == 0 || !strings.Contains(stderr, want) {

@@ -203,6 +203,7 @@ type Replay struct {
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
 	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`
+	ReadAhead     Size          `name:"read_ahead" default:"16MiB" range:"1MiB..1TiB" help:"Decode this much before the start, and keep that lead. More helps a burst that is faster than the decoding."`
 	TX            string        `name:"tx" default:"udp" oneof:"udp|packet" help:"The send method. Raw frames (packet) need CAP_NET_RAW and less CPU time, but bypass this host's firewall and receivers."`
 	MaxLateness   time.Duration `name:"max_lateness" help:"Exit with 1 at the end if a packet was later than this."`
 	ImpairLog     string        `name:"impair_log" arg:"FILE" help:"List each impaired packet in this file, as one line of JSON."`

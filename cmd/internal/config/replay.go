@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"math"
 	"net/netip"
 	"slices"
@@ -72,7 +71,7 @@ func (c *Config) Player() replay.Config {
 	hasServer := len(c.Services()) > 0
 	cfg := replay.Config{
 		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, Paused: c.Paused,
-		Spin: spin, RequestWindow: c.RequestWindow, Answers: hasServer,
+		Spin: spin, ReadAhead: int(c.ReadAhead), RequestWindow: c.RequestWindow, Answers: hasServer,
 	}
 	if c.Packets == "repack" {
 		cfg.Packets = replay.Repack
@@ -124,9 +123,12 @@ func (c checker) checkReplay() Faults {
 // VenueChannelOf returns the options product= and channel= of a channel's request server, or of the shared one for "".
 func (c *Config) VenueChannelOf(channel string) (numbers feed.VenueChannel) {
 	for _, s := range c.Services() {
-		if options := s.Requests.Options(); s.Channel == channel {
-			numbers.Product = *cmp.Or(options.Product, new(uint32))
-			numbers.Channel = *cmp.Or(options.Channel, new(uint32))
+		options := s.Requests.Options()
+		if s.Channel == channel && options.Product != nil {
+			numbers.Product = *options.Product
+		}
+		if s.Channel == channel && options.Channel != nil {
+			numbers.Channel = *options.Channel
 		}
 	}
 	return numbers

@@ -88,7 +88,7 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 	limit := moldcast.MaxDatagram
 	if dst.Addr().Unmap().Is6() {
 		if w.enc.sender.IsValid() {
-			return fmt.Errorf("the mark of a fixture needs an IPv4 group, and not %v; add --group G:P", dst)
+			return fmt.Errorf("the mark of a fixture needs an IPv4 group, and not %v", dst)
 		}
 		limit = 65535 - dissect.UDPSize // In IPv6, the length does not include the IP header.
 	}

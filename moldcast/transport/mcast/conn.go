@@ -104,8 +104,10 @@ func (c *ListenConfig) setUpUnicast(s *Conn, ifi *net.Interface) error {
 			return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
 		}
 	}
-	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil { // for Datagram.Local
-		return err
+	if c.Addr.Addr().IsUnspecified() { // Only then can Datagram.Local vary, and it costs time in both directions.
+		if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil {
+			return err
+		}
 	}
 	return s.bind(c.Addr)
 }

@@ -244,12 +244,17 @@ func TestNothingCountsAsSentWhileTheLinkIsDown(t *testing.T) {
 	for name, dialTo := range map[string]func(SendConfig) (*InOrder, error){"udp": DialInOrder, "packet": dialFrames(t)} {
 		out := must[*InOrder](t)(dialTo(SendConfig{Addr: group, Interface: "va"}))
 		batch := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
-		for _, dev := range []string{"va", "vb"} { // the interface, and its carrier
+		for dev, cause := range map[string]string{"va": "va is down", "vb": "va has no carrier"} {
 			ip(t, "link set "+dev+" down")
 			n, err := out.Send(batch)
 			for end := time.Now().Add(10 * time.Second); err == nil && n == len(batch) && time.Now().Before(end); {
 				n, err = out.Send(batch) // the carrier is looked at now and then
 			}
+			isNamed := func() bool {
+				n, err = out.Send(batch)
+				return n != 0 || err == nil || strings.Contains(err.Error(), cause)
+			}
+			envtest.Eventually(t, cause, isNamed) // The flags show a lost carrier a little later.
 			if n != 0 || err == nil {
 				t.Errorf("%s, %s down: %d sent, %v", name, dev, n, err)
 			}
@@ -400,5 +405,57 @@ func TestGroupsShareOnePacketSocket(t *testing.T) {
 	}
 	if list := must[[]byte](t)(os.ReadFile("/proc/net/packet")); bytes.Count(list, []byte("\n")) != 2 {
 		t.Errorf("want one packet socket:\n%s", list)
+	}
+}
+
+// AF_XDP and the packet socket must send the same, and so must a batch for several groups and one for each.
+func TestABatchForSeveralGroupsKeepsItsOrder(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	cable(t)
+	next := sniffer(t, "vb")
+	source := netip.MustParseAddr("198.51.100.7")
+	viaXDP, viaPacket := OpenFrames(SendConfig{Interface: "va"}), OpenFrames(SendConfig{Interface: "va"}) // The first one has the queue.
+	defer viaXDP.Close()
+	defer viaPacket.Close()
+	hasXDP := viaXDP.xdp != nil
+	t.Logf("AF_XDP is available: %v", hasXDP)
+	for name, dial := range map[string]func(SendConfig) (*InOrder, error){"udp": DialInOrder, "xdp": viaXDP.Dial, "packet": viaPacket.Dial} {
+		var groups, to Sockets
+		for i := range byte(3) {
+			out := must[*InOrder](t)(dial(SendConfig{Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 130, 1, i}), 26400), Interface: "va", Source: source}))
+			defer out.Close()
+			groups = append(groups, out)
+		}
+		for round := range 10 { // The slots of AF_XDP are used more than once.
+			var batch [][]byte
+			to = to[:0]
+			for i := range BatchSize + 6 {
+				batch = append(batch, []byte{byte(round), byte(i)})
+				to = append(to, groups[i/2%3])
+			}
+			must[int](t)(to.Send(batch))
+			for i := range batch {
+				var p udpPacket
+				const checksumIsVerified = true // UDP may leave it to the card.
+				if b := next(); !p.parse(b[etherHeader:], checksumIsVerified) || !bytes.Equal(p.data, batch[i]) || int(b[33]) != i/2%3 || p.src != source.As4() {
+					t.Fatalf("%s: datagram %d of round %d is %x", name, i, round, b)
+				}
+			}
+		}
+	}
+	if hasXDP && viaXDP.xdp == nil {
+		t.Error("AF_XDP has failed")
+	}
+}
+
+func TestABroadcastAddressIsNamed(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	cable(t)
+	if _, err := DialInOrder(SendConfig{Addr: netip.MustParseAddrPort("10.77.0.255:26400")}); err == nil || !strings.Contains(err.Error(), "broadcast") {
+		t.Error(err)
 	}
 }

@@ -45,7 +45,7 @@ type Datagram struct {
 
 	// Local is the address of this host that received a unicast datagram. WriteBatch
 	// sends from it, so an answer comes from the address that the request went to.
-	// The zero value leaves the choice to the kernel. An Inbox does not set it.
+	// The zero value leaves the choice to the kernel. It is not set by an Inbox, or by a socket with only one address.
 	Local netip.Addr
 
 	Stamp moldcast.Stamp // the arrival time in the kernel; 0 on a socket of Dial
@@ -152,7 +152,10 @@ type SendConfig struct {
 // prepare sets the defaults and validates c.
 func (c *SendConfig) prepare() error {
 	c.Addr = unmap(c.Addr)
-	c.Bind = bindAddress(netip.AddrPortFrom(cmp.Or(c.Source, c.Bind.Addr()), c.Bind.Port()))
+	if c.Source.IsValid() {
+		c.Bind = netip.AddrPortFrom(c.Source, c.Bind.Port())
+	}
+	c.Bind = bindAddress(c.Bind)
 	switch {
 	case !c.Addr.Addr().Is4() || c.Addr.Port() == 0:
 		return fmt.Errorf("%w %v: want an IPv4 address and a port to send to", ErrAddress, c.Addr)

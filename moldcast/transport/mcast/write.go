@@ -109,7 +109,8 @@ func (s *Conn) sendUntilError(fd int, messages []mmsghdr, wait patience) (sent i
 		}
 		n, errno := uintptr(0), s.injected(unix.SYS_SENDMMSG) // Only tests inject an error.
 		if errno == 0 {
-			n, _, errno = unix.Syscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&messages[sent])), uintptr(len(messages)-sent), unix.MSG_NOSIGNAL, 0, 0)
+			// The call never blocks. If the scheduler knew of it, it would hand the processor to another thread during each batch.
+			n, _, errno = unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&messages[sent])), uintptr(len(messages)-sent), unix.MSG_NOSIGNAL, 0, 0)
 		}
 		switch retry := tries <= sendTries; {
 		case errno == 0:

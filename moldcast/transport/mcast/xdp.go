@@ -130,8 +130,8 @@ func (x *xdpSocket) send(headers []frameHeader, payloads [][]byte) int {
 // flush waits until the kernel has taken the frames before next, and until the slots for another batch are free.
 func (x *xdpSocket) flush(next uint32) (ok bool) {
 	for deadline := time.Now().Add(xdpPatience); time.Now().Before(deadline); {
-		// EAGAIN means that the queue is full, or that the kernel has sent as many frames as one call may.
-		_, _, errno := unix.Syscall6(unix.SYS_SENDTO, uintptr(x.fd), 0, 0, unix.MSG_DONTWAIT, 0, 0)
+		// The call never blocks. EAGAIN means that the queue is full, or that the kernel has sent as many frames as one call may.
+		_, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(x.fd), 0, 0, unix.MSG_DONTWAIT, 0, 0)
 		if errno != 0 && errno != unix.EAGAIN && errno != unix.EINTR {
 			return false
 		}

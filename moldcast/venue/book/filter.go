@@ -32,6 +32,7 @@ type Filter struct {
 	statements map[subject]*statement // what the skipped messages have left in effect
 	second     *statement             // the last skipped message that has announced a second, or nil
 	omitted    map[string]uint32      // NYSE: how many of each symbol's own sequence numbers the Opening has left out
+	trades     map[uint64]bool        // Cboe: the IDs of the skipped trades
 	edited     []byte
 }
 
@@ -56,7 +57,7 @@ func NewFilter(cfg Config, symbols []string) *Filter {
 	cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
 	return &Filter{
 		Named: map[string]bool{}, books: New(cfg), decoder: NewDecoder(cfg),
-		statements: map[subject]*statement{}, omitted: map[string]uint32{},
+		statements: map[subject]*statement{}, omitted: map[string]uint32{}, trades: map[uint64]bool{},
 	}
 }
 
@@ -88,6 +89,9 @@ func (f *Filter) Select(data []byte, seq moldcast.Seq, p *moldcast.Piece) []byte
 	}
 	f.fault = cmp.Or(f.fault, b.Fault)
 	r := f.books.venue.ruleOf(m)
+	if m.op == opBreak && f.trades[r.tradeID.of(m)] {
+		return nil // It names only a trade, which the handler does not know.
+	}
 	if r.nextNumber.exists() { // The venue states the symbol's next number, which needs no correction.
 		delete(f.omitted, symbol)
 	}
@@ -135,11 +139,16 @@ func (f *Filter) apply(data []byte, seq moldcast.Seq, p *moldcast.Piece) (symbol
 func (f *Filter) Skip(data []byte, seq moldcast.Seq, p *moldcast.Piece) {
 	symbol, _, isSelected := f.apply(data, seq, p)
 	m := &f.message
-	isOver := changesOrder[m.op] || tradeKindOf[m.op] != "" || m.op == opUnknown // The books have all that remains of it.
-	if !isSelected || isOver {
+	if !isSelected || m.op == opUnknown {
 		return
 	}
 	r := f.books.venue.ruleOf(m)
+	if f.books.venue.needsOwners && r.tradeID.exists() {
+		f.trades[r.tradeID.of(m)] = true
+	}
+	if changesOrder[m.op] || tradeKindOf[m.op] != "" || m.op == opClear {
+		return // The books have all that remains of it.
+	}
 	about := subject{symbol: symbol, kind: m.data[f.books.venue.typeAt], op: m.op}
 	s := &statement{seq: seq, symbol: symbol, data: bytes.Clone(data), second: f.second}
 	switch m.op {
@@ -158,8 +167,6 @@ func (f *Filter) Skip(data []byte, seq moldcast.Seq, p *moldcast.Piece) {
 			delete(f.statements, about)
 			return
 		}
-	case opClear:
-		return // It has removed only orders.
 	}
 	f.statements[about] = s
 }

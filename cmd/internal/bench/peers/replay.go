@@ -43,7 +43,7 @@ func (s *benchmark) replay() {
 	s.add(row{figure: "drift of that replay", unit: " %", own: ours[drift], lowerIsBetter: true, limit: 0.05})
 
 	s.topSpeeds(small, s.scaled(600_000))
-	s.topSpeeds(packing{"full packets", 42}, s.scaled(200_000))
+	s.topSpeeds(packing{"full packets", 42}, s.scaled(150_000))
 }
 
 // topSpeeds compares both ways of sending with tcpreplay, for about so many packets.
@@ -51,17 +51,20 @@ func (s *benchmark) topSpeeds(p packing, packets int) {
 	feed := bench.Generate(int(float64(packets)*p.messages), p.messages)
 	writeArchive(feed, feed.Messages)
 	export()
-	own := func(tx string) []string {
-		return append(replayOf(tx, "BENCH", "--group", group.String()), "--speed", "max")
+	const preloaded, streamed = "read_ahead=2GiB", "read_ahead=16MiB"
+	own := func(tx, readAhead string) []string {
+		return replayOf(tx, "BENCH", "--group", group.String(), "--speed", "max", "--set", readAhead)
 	}
 	timed := func(argv ...string) func() []float64 {
 		return func() []float64 { return topSpeed(argv, len(feed.Pieces)) }
 	}
-	m := s.medians(timed(own("packet")...), timed(own("udp")...), timed("tcpreplay", "-q", "--topspeed", "--preload-pcap", "-i", sendInterface, pcapFile))
+	m := s.medians(timed("tcpreplay", "-q", "--topspeed", "--preload-pcap", "-i", sendInterface, pcapFile),
+		timed(own("packet", preloaded)...), timed(own("packet", streamed)...), timed(own("udp", preloaded)...))
 	const tool = "`tcpreplay --topspeed --preload-pcap`"
-	s.add(row{figure: fmt.Sprintf("top speed with `tx: packet`, packets/s (%s)", p.name), own: m[0][0], tool: tool, other: m[2][0], limit: 2})
-	s.add(row{figure: "the same with `tx: udp`", own: m[1][0], tool: tool, other: m[2][0], limit: 1})
-	capture(own("packet"), feed)
+	s.add(row{figure: fmt.Sprintf("top speed with `tx: packet`, preloaded, packets/s (%s)", p.name), own: m[1][0], tool: tool, other: m[0][0], limit: 2})
+	s.add(row{figure: "the same, decoded while it is sent", own: m[2][0], tool: tool, other: m[0][0]})
+	s.add(row{figure: "the same with `tx: udp`, preloaded", own: m[3][0], tool: tool, other: m[0][0], limit: 1})
+	capture(own("packet", streamed), feed)
 }
 
 // replayOf returns the command line of a replay over the veth pair.
