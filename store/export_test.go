@@ -13,7 +13,9 @@ func SearchedRanges(v *View) (n int) {
 }
 
 // CachedForRequests counts the entries in the caches of tables and blocks.
-func CachedForRequests(a *Archive) int { return a.views.env.blocks.Len() + a.views.env.tables.Len() }
+func CachedForRequests(a *Archive) int {
+	return a.views.env.blocks.Len() + a.views.env.flats.Len() + a.views.env.tables.Len()
+}
 
 // Failed is closed when Err is set.
 func (a *Archive) Failed() <-chan struct{} { return a.writer.gate.Failed() }

@@ -21,7 +21,7 @@ const (
 	DefaultSegmentSize = 1280 << 20
 	DefaultSegmentTime = time.Hour
 	DefaultQueueBytes  = 64 << 20
-	DefaultBlockSize   = 192 << 10 // A request decodes a whole block. With 128 KiB, archives would be 3 % larger.
+	DefaultBlockSize   = 192 << 10 // A request for an old message decodes most of a block. With 128 KiB, archives would be 3 % larger.
 	MinSegmentSize     = 16 << 10
 )
 

@@ -317,3 +317,36 @@ func TestTrafficLeavesTheCachesOfRequestsAlone(t *testing.T) {
 	}
 	Equal(t, "entries in the caches of requests", store.CachedForRequests(a), 0)
 }
+
+// A first request decodes only the beginning of its block. A client that reads on needs the rest, and then the next block.
+func TestOldMessagesAreServedFromAnyPlace(t *testing.T) {
+	t.Parallel()
+	const next, hole = 6000, 5900
+	d := NewDisk()
+	d.Options.BlockSize = 32 << 10
+	w := d.Writer()
+	r := Must(w.Record(Day1))
+	Fill(r, 1, hole)
+	Fill(r, hole+5, next)
+	Check(errors.Join(r.Close(), w.Seal(Ctx, nil), w.Close()))
+	a := d.Reader()
+	defer a.Close()
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
+	request := func(first Seq) Seq {
+		got, n, err := v.Append(nil, first, 50, 1400, true)
+		Check(err)
+		Equal(t, "same bytes", n > 0 && bytes.Equal(got, Packet(Day1, first, first+Seq(n)).Msgs.Framed()), true)
+		return first + Seq(n)
+	}
+	for q := Seq(777); q < hole; {
+		q = request(q)
+	}
+	Equal(t, "the hole is in another block", v.Block(777) != v.Block(hole+5), true)
+	d.Before(func(op errorfs.Op) error {
+		t.Errorf("a block is read again: %v", op)
+		return nil
+	})
+	request(1)
+	request(hole + 5)
+	d.Before(func(errorfs.Op) error { return nil })
+}

@@ -158,14 +158,19 @@ func (v *View) Append(dst []byte, first moldcast.Seq, count, size int, cold bool
 	return a.Framed, int(a.Next - first), err
 }
 
-// flatAt returns the sealed block that has the message q, and reads it only if cold is set. It returns nil in each other case,
-// such as a journal, a block with gaps or a failure. Pieces deals with those.
+// flatAt returns the sealed block that has the message q, and reads it only if cold is set. It returns nil for a journal, and
+// for a block that has gaps or damage, or whose packets are cached. Pieces deals with those.
 func (v *View) flatAt(at location, q moldcast.Seq, cold bool) (*record.Flat, error) {
 	if at.segment == nil || v.env.closed.Load() {
 		return nil, nil
 	}
-	if flat, _ := v.env.flats.Get(v.blockAt(at, q)); flat != nil || !cold {
-		return flat, nil
+	key := v.blockAt(at, q)
+	cached, _ := v.env.flats.Get(key)
+	if cached.Has(q) {
+		return cached, nil
+	}
+	if _, hasPackets := v.env.blocks.Get(key); hasPackets || !cold {
+		return nil, nil
 	}
 	t, err := at.segment.table()
 	if err != nil {
@@ -175,7 +180,13 @@ func (v *View) flatAt(at location, q moldcast.Seq, cold bool) (*record.Flat, err
 	if e == nil || e.First > q {
 		return nil, nil
 	}
-	flat, err := t.Flat(*e)
+	// Most gaps are short, so the rest of the block is decoded only for a client that reads on, or for a second one.
+	const usualGap = 128 // messages
+	next := q + usualGap
+	if cached != nil || q == e.First {
+		next = e.Next
+	}
+	flat, err := t.Flat(*e, next)
 	if flat != nil {
 		v.env.flats.Add(Block{v, at.segment.id(), e.Seqs()}, flat)
 	}

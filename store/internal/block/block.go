@@ -159,7 +159,10 @@ func (b *Builder) encode(dst []byte, shapes []shapePlan) []byte {
 }
 
 // header declares the size of a block before anything is allocated for it.
-type header struct{ size, messages, packets int }
+type header struct {
+	size, messages, packets int
+	wanted                  int // how many leading messages the reader needs; it is not stored
+}
 
 // A Decoder decodes blocks and keeps its buffers between them. The zero value is
 // ready for use. One goroutine owns it.
@@ -191,11 +194,11 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	if buf == nil {
 		buf = new(Buffer)
 	}
-	all, packets := d.decodeMessages(buf, data, limit)
+	all, h := d.decodeMessages(buf, data, limit, MaxSize)
 	if d.in.err != nil {
 		return nil, d.in.err
 	}
-	buf.pieces = resized(buf.pieces, packets)
+	buf.pieces = resized(buf.pieces, h.packets)
 	d.readPackets(buf.pieces, all)
 	d.in.close()
 	if d.in.err != nil {
@@ -204,36 +207,37 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	return buf.pieces, nil
 }
 
-// DecodeMessages is Decode for a reader that needs neither the packets nor their numbers and times. It skips their columns,
-// and returns the messages in new memory.
-func (d *Decoder) DecodeMessages(data []byte, limit int) (moldcast.Messages, error) {
-	all, _ := d.decodeMessages(new(Buffer), data, limit)
-	return all, d.in.err
+// DecodeMessages is Decode for a reader that needs only some leading messages, and neither their packets nor their numbers and
+// times. It returns at least so many as are wanted, or all, in new memory. total is the number of messages in the block.
+func (d *Decoder) DecodeMessages(data []byte, wanted int) (leading moldcast.Messages, total int, err error) {
+	leading, h := d.decodeMessages(new(Buffer), data, MaxSize, wanted)
+	return leading, h.messages, d.in.err
 }
 
-// decodeMessages reads the block up to the columns of its packets, and returns their number too. It leaves a failure in d.in.err.
-func (d *Decoder) decodeMessages(buf *Buffer, data []byte, limit int) (all moldcast.Messages, packets int) {
+// decodeMessages reads the block up to the columns of its packets. It leaves a failure in d.in.err.
+func (d *Decoder) decodeMessages(buf *Buffer, data []byte, limit, wanted int) (leading moldcast.Messages, h header) {
 	limit = max(0, min(limit, MaxSize))
 	d.in.err = nil
 	in := input{data, &d.in.firstError}
 	readMessages := d.readMessages
 	if f := in.byte(); f == formatParts {
 		readMessages = d.readParts
+		wanted = MaxSize // How many parts a message has shows only when they are joined.
 	} else if f != formatWhole {
 		in.fail("its format is %d, want %d or %d", f, formatWhole, formatParts)
-		return all, 0
+		return leading, h
 	}
-	var h header
 	h.size = in.number("the size", limit)
 	h.messages = in.number("the number of messages", h.size/moldcast.LengthSize)
 	h.packets = in.number("the number of packets", min(h.messages, limit/minPacketSize))
+	h.wanted = min(wanted, h.messages)
 	d.in.open(in, h)
 	if d.in.err != nil {
-		return all, 0
+		return leading, h
 	}
 	// The decoder reads and writes whole words, so the messages need padding on both sides.
 	buf.framed = resized(buf.framed, padding+h.size+padding)
-	return moldcast.MessagesOf(readMessages(h, buf.framed), h.messages), h.packets
+	return moldcast.MessagesOf(readMessages(h, buf.framed), h.wanted), h
 }
 
 // resized returns a slice of n elements with any content. It reuses s if it can.

@@ -2,6 +2,7 @@ package block
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -112,6 +113,17 @@ func expect(t rapid.TB, data []byte, want []moldcast.Piece) {
 	t.Helper()
 	if got, err := usedDecoder.Decode(&usedBuffer, data, MaxSize); err != nil || len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {
 		t.Fatalf("the decoded packets differ (error: %v)", err)
+	}
+	var all []byte
+	count := 0
+	for _, p := range want {
+		all = append(all, p.Msgs.Framed()...)
+		count += p.Msgs.Len()
+	}
+	wanted := (count + 2) / 3
+	leading, total, err := usedDecoder.DecodeMessages(data, wanted)
+	if _, parseErr := moldcast.ParseMessages(leading.Framed(), leading.Len()); cmp.Or(err, parseErr) != nil || total != count || leading.Len() < wanted || !bytes.HasPrefix(all, leading.Framed()) {
+		t.Fatalf("the first %d messages differ (error: %v)", wanted, err)
 	}
 	if !reflect.DeepEqual(readAsDocumented(data), want) {
 		t.Fatalf("the block does not follow the package comment")

@@ -94,6 +94,11 @@ func survive(t *testing.T, d *Decoder, data []byte, limit int) bool {
 	if err == nil && (size > limit || size != uv(bytes.NewBuffer(data[1:]))) {
 		t.Fatalf("Decode returned %d bytes for %x", size, data)
 	}
+	if leading, total, err := d.DecodeMessages(data, 3); err == nil {
+		if _, err := moldcast.ParseMessages(leading.Framed(), leading.Len()); err != nil || leading.Len() < min(3, total) {
+			t.Fatalf("%d leading messages of %x: %v", leading.Len(), data, err)
+		}
+	}
 	return err == nil
 }
 

@@ -91,7 +91,7 @@ type groupReader struct {
 	predictors  []predictor
 }
 
-// readMessages returns the messages of the block, framed as on the wire. They lie
+// readMessages returns the wanted messages of the block, framed as on the wire. They lie
 // in buf, which has the layout of messageBuffer.buf.
 func (d *Decoder) readMessages(h header, buf []byte) []byte {
 	r := &d.in
@@ -127,9 +127,10 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 			end := wholeWords(g.height) * g.words() * wordSize
 			g.keys, keys = keys[:g.height], keys[g.height:]
 			g.differences, differences = differences[:end], differences[end:]
-			d.readGroup(g)
+			d.readGroup(g, bytes.Count(d.groupOf[:h.wanted], []byte{byte(i + 1)}))
 		}
 	}
+	d.groupOf = d.groupOf[:h.wanted]
 	return d.restore(buf, rows)
 }
 
@@ -150,8 +151,9 @@ func (d *Decoder) readShapes() int {
 	return shapes
 }
 
-// readGroup reads the keys, the rules and the columns of one group, and turns the columns into rows of differences.
-func (d *Decoder) readGroup(g *groupReader) {
+// readGroup reads the keys, the rules and the columns of one group, and turns the columns into at least so many leading rows
+// of differences. An entropy code can only be read whole.
+func (d *Decoder) readGroup(g *groupReader, rows int) {
 	r, m := &d.in, &d.matrix
 	if g.state == keyKnown {
 		r.numbers(g.keys)
@@ -170,7 +172,7 @@ func (d *Decoder) readGroup(g *groupReader) {
 		}
 	}
 	g.predictors = appendPredictors(make([]predictor, 0, g.words()), rules)
-	m.columnsToRows(g.differences)
+	m.columnsToRows(g.differences, rows)
 }
 
 // restore rebuilds the messages in order, because each may predict the next.

@@ -18,6 +18,7 @@ func (d *Decoder) readParts(h header, buf []byte) []byte {
 	var parts header
 	parts.size = d.in.script.number("the size of the parts", maxPartsSize(h.size))
 	parts.messages = d.in.script.number("the number of parts", parts.size/bodyOffset) // A part has at least a length and a tag.
+	parts.wanted = parts.messages
 	d.parts = resized(d.parts, padding+parts.size+padding)
 	framed := d.readMessages(parts, d.parts)
 	if d.in.err != nil {

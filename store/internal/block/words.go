@@ -46,15 +46,17 @@ func (m *matrix) reset(height, words int) {
 func (m *matrix) row(i int) []byte    { return m.rows[i*m.width:][:m.width] }
 func (m *matrix) column(i int) []byte { return m.columns[i*m.stride:][:m.height] }
 
-func (m *matrix) rowsToColumns()            { transpose(m.columns, m.rows, m.stride, m.width) }
-func (m *matrix) columnsToRows(rows []byte) { transpose(rows, m.columns, m.width, m.stride) }
+func (m *matrix) rowsToColumns() { transpose(m.columns, m.rows, m.stride, m.width, m.width) }
 
-// transpose mirrors src, which has height rows of width bytes, into dst. Both
+// columnsToRows writes at least the first n rows.
+func (m *matrix) columnsToRows(rows []byte, n int) { transpose(rows, m.columns, m.width, m.stride, n) }
+
+// transpose mirrors the first columns of src, which has height rows of width bytes, into dst. Both
 // sizes are multiples of 8. In each square of 8 by 8 bytes it exchanges squares
 // with sides of 4, 2 and 1 (Warren, Hacker's Delight, "Transposing a Bit Matrix").
-func transpose(dst, src []byte, height, width int) {
+func transpose(dst, src []byte, height, width, columns int) {
 	for row := 0; row < height; row += wordSize {
-		for column := 0; column < width; column += wordSize {
+		for column := 0; column < columns; column += wordSize {
 			transposeSquare(dst[column*height+row:], src[row*width+column:], height, width)
 		}
 	}

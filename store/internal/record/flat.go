@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/block"
 )
 
-// A Flat holds the messages of a block as bytes and offsets, which is all that a retransmission needs. Compared with the packets,
+// A Flat holds the leading messages of a block as bytes and offsets, which is all that a retransmission needs. Compared with the packets,
 // it is faster to decode, takes a third of the memory, and yields an answer with one copy.
 type Flat struct {
 	first  moldcast.Seq
@@ -16,8 +16,9 @@ type Flat struct {
 	starts []uint32 // of each message in framed, and then its end
 }
 
-// Flat reads an extent of a segment. It returns nil if the block has gaps or is damaged. Pieces then has the details.
-func (r *File) Flat(e Extent) (*Flat, error) {
+// Flat reads an extent of a segment, at least up to the message before next, which lies after its first one. It returns nil if
+// the block has gaps or is damaged. Pieces then has the details.
+func (r *File) Flat(e Extent, next moldcast.Seq) (*Flat, error) {
 	data, err := r.read(e, nil)
 	d := decoders.Get().(*block.Decoder)
 	defer decoders.Put(d)
@@ -25,8 +26,9 @@ func (r *File) Flat(e Extent) (*Flat, error) {
 		if rec.Kind != KindBlock || rec.Seqs() != e.Seqs() {
 			continue
 		}
-		if all, err := d.DecodeMessages(rec.Body, block.MaxSize); err == nil && uint64(all.Len()) == e.Seqs().Len() {
-			return flatten(e.First, all), nil
+		leading, total, err := d.DecodeMessages(rec.Body, int(min(next, e.Next)-e.First))
+		if err == nil && uint64(total) == e.Seqs().Len() {
+			return flatten(e.First, leading), nil
 		}
 	}
 	return nil, err
@@ -42,7 +44,10 @@ func flatten(first moldcast.Seq, all moldcast.Messages) *Flat {
 	return f
 }
 
-// AddFlat is Add for a whole block, which must have the message a.Next.
+// Has reports whether f, which may be nil, has the message q of its block.
+func (f *Flat) Has(q moldcast.Seq) bool { return f != nil && q-f.first < moldcast.Seq(len(f.starts)-1) }
+
+// AddFlat is Add for a block, which must have the message a.Next.
 func (a *Answer) AddFlat(f *Flat) {
 	starts := f.starts[a.Next-f.first:]
 	left := len(starts) - 1
