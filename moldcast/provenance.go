@@ -7,6 +7,11 @@ import "net/netip"
 // documentation (RFC 5737), so no venue has it.
 var FixtureSender = netip.MustParseAddr("192.0.2.124")
 
+// IsHost reports whether an address can be that of a single sender.
+func IsHost(a netip.Addr) bool {
+	return a.IsGlobalUnicast() || a.IsLoopback() || a.IsLinkLocalUnicast()
+}
+
 // Provenance says why a recording may not count as the venue's. It is stored with the recording, and is zero for an
 // ordinary one. Only version 1.0 wrote Sender, Substitute and UnknownSender; they are still read, because its archives stay
 // valid.

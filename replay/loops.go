@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -205,7 +206,8 @@ func (f *track) insertRenewal() {
 	encoder, _ := f.newEncoder() // New has checked the feed. That of the track is already at a later packet.
 	f.deferHead()
 	f.head = item{
-		First: f.Range.First - 1, Next: f.Range.First, stream: f.head.stream, time: f.head.time, offset: f.head.offset,
+		First: f.Range.First - 1, Next: f.Range.First, stream: f.head.stream, offset: f.head.offset,
+		time: cmp.Or(f.head.time, p.Time), // A hole at the beginning has no time.
 		size: uint32(p.Msgs.PayloadBytes()), data: encoder.Append(nil, &p),
 	}
 }

@@ -123,6 +123,14 @@ func TestEachLoopBeginsAsTheVenueBeginsAgain(t *testing.T) {
 	}
 }
 
+func TestALoopOfARangeThatBeginsInAHoleFollowsAtOnce(t *testing.T) {
+	s := recordFeed(t, newArchive(t), "cboe.1", cboe, arrival{0, 0, pitch(1, "a")}, arrival{10, 0, pitch(5, "e")}, arrival{20, 0, pitch(6, "f")})
+	s.Range.First = 3
+	if sent, rep := tapped(t, Config{Streams: []Stream{s}, Loop: 2}); rep.Elapsed > 1 || !strings.HasSuffix(sent, "11f") {
+		t.Errorf("sent %q in %v s", sent, rep.Elapsed)
+	}
+}
+
 // wantResent checks that a request for the messages of a packet gets the datagram that was sent.
 func wantResent(t *testing.T, w *RetransmitWindow, framing feed.Framing, p feed.Packet, sent []byte) {
 	t.Helper()

@@ -44,7 +44,7 @@ type outlet struct {
 	socket    *mcast.InOrder    // the same as sender if that is one plain socket; such streams share their batches
 	venue     *feed.Encoder     // nil unless the stream is native
 	window    *RetransmitWindow // what the stream has published, for the request servers
-	next      moldcast.Seq      // the position in the recording; unlike window.Published, it follows a seek backwards
+	next      moldcast.Seq      // the number on the wire; unlike window.Published, it follows a seek backwards
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
@@ -140,7 +141,7 @@ func (o *Source) UnmarshalText(text []byte) error {
 }
 
 func isHost(a netip.Addr) bool {
-	return a.Is4() && (a.IsGlobalUnicast() || a.IsLoopback() || a.IsLinkLocalUnicast())
+	return a.Is4() && moldcast.IsHost(a)
 }
 
 // IsSet reports whether o is not the zero value.
@@ -155,11 +156,12 @@ func (o Source) Apply(streams []Stream) error {
 	for i := range streams {
 		s := &streams[i]
 		s.Source = o.addr
-		if senders := s.View.Senders().Addrs; o.isRecorded && len(senders) > 0 {
+		senders := slices.DeleteFunc(slices.Clone(s.View.Senders().Addrs), capfile.IsWriter) // An export makes its sender up.
+		if o.isRecorded && len(senders) > 0 {
 			s.Source = senders[0]
 		}
 		if !isHost(s.Source) {
-			return fmt.Errorf("%v has no stored IPv4 sender; want an address", s.View.Ref())
+			return fmt.Errorf("%v has no stored IPv4 sender of the venue; want an address", s.View.Ref())
 		}
 		if at := slices.IndexFunc(s.Lines, func(l netip.AddrPort) bool { return !l.Addr().IsMulticast() }); at >= 0 {
 			return fmt.Errorf("%v is unicast; want multicast groups", s.Lines[at])

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
@@ -57,9 +58,8 @@ type traffic struct {
 
 func (t traffic) add(p *merge.Packet) {
 	sender := p.Sender.Addr()
-	isHost := sender.IsGlobalUnicast() || sender.IsLoopback() || sender.IsLinkLocalUnicast()
 	isInvented := capfile.IsWriter(sender) // Our exports have this address.
-	if isHost && !isInvented && len(t.senders) < maxNoted {
+	if moldcast.IsHost(sender) && !isInvented && len(t.senders) < maxNoted {
 		t.senders[sender] = true
 	}
 	if p.First != 0 && len(t.units) < maxNoted { // An unsequenced packet may belong to no unit.

@@ -241,6 +241,19 @@ func TestAFixtureNeverPassesForTheVenuesFeed(t *testing.T) {
 	Run(t, dir, 1, "verify", "pitch/latest", "--archive", "holed")
 }
 
+// At NYSE, only a mapping at the start of the day names a symbol.
+func TestASymbolIsNotCalledAbsentAfterALateJoin(t *testing.T) {
+	t.Parallel()
+	day := flowtest.Encode(flowtest.Venues["Pillar"](), generatedFlow()[:200])
+	dir := importDatagrams(t, day)
+	export := strings.Fields("export 2026-03-10 --symbol ZAA,ELSE -o cut.pcap --force")
+	Run(t, dir, 0, export...)
+	writeDatagrams(t, filepath.Join(dir, "late.pcap"), day[100:])
+	Run(t, dir, 0, "import", "late.pcap", "--channel", "late")
+	Run(t, dir, 1, export...)
+	Run(t, dir, 0, append(export, "--allow-holes")...)
+}
+
 func TestSnapshotsHaveTheNumbersOfAFixture(t *testing.T) {
 	envtest.LongOnly(t)
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {

@@ -36,7 +36,11 @@ func (e *env) withFixtures(ctx context.Context, spans []span.Span, symbols []str
 	if err != nil {
 		return err
 	}
-	if absent := cutter.Absent(); len(absent) > 0 {
+	absent, err := cutter.Absent()
+	if err != nil {
+		return err
+	}
+	if len(absent) > 0 {
 		e.notef("no message has named %s", term.Some(absent))
 	}
 	return use(fixtures)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 
@@ -24,7 +25,8 @@ type Frames struct {
 	socket  Conn
 	xdp     *xdpSocket // nil if the packet socket sends
 	ifi     *net.Interface
-	err     error // why there is no socket
+	log     *slog.Logger // may be nil
+	err     error        // why there is no socket
 	w       writer
 	headers [BatchSize]frameHeader
 }
@@ -32,7 +34,7 @@ type Frames struct {
 // OpenFrames opens the sockets, which need CAP_NET_RAW and a named Ethernet interface. It ignores c.Addr. If it
 // fails, Frames.Dial returns the error.
 func OpenFrames(c SendConfig) *Frames {
-	f := &Frames{socket: Conn{fd: -1}}
+	f := &Frames{socket: Conn{fd: -1}, log: c.Log}
 	f.ifi, f.err = lookupInterface(c.Interface)
 	if f.err != nil {
 		return f
@@ -43,10 +45,18 @@ func OpenFrames(c SendConfig) *Frames {
 	}
 	var err error
 	f.xdp, err = openXDP(f.ifi.Index)
-	if err != nil && c.Log != nil {
-		c.Log.Info("AF_XDP is not available, so the frames go through a packet socket, which is slower", "interface", f.ifi.Name, "reason", err)
+	if err != nil {
+		f.giveUpXDP(err)
 	}
 	return f
+}
+
+// giveUpXDP leaves all frames to the packet socket. It runs at most once.
+func (f *Frames) giveUpXDP(reason any) {
+	f.closeXDP()
+	if f.log != nil {
+		f.log.Info("the frames go through a packet socket, which is slower than AF_XDP", "interface", f.ifi.Name, "reason", reason)
+	}
 }
 
 func (f *Frames) open() error {
@@ -109,7 +119,7 @@ func (f *Frames) send(to Sockets, batch [][]byte) (n int, err error) {
 	if f.xdp != nil {
 		sent := f.xdp.send(f.headers[:n], batch)
 		if sent < n {
-			f.closeXDP()
+			f.giveUpXDP("the interface has not taken a frame")
 		}
 		return sent, nil
 	}

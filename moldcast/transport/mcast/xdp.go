@@ -34,7 +34,7 @@ const (
 	xdpPatience = time.Second // for a queue of the interface that takes no frame
 )
 
-func openXDP(ifindex int) (_ *xdpSocket, err error) {
+func openXDP(ifindex int) (*xdpSocket, error) {
 	fd, err := unix.Socket(unix.AF_XDP, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("socket AF_XDP", err)

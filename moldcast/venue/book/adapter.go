@@ -190,6 +190,7 @@ func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 	r := &rule{
 		length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp),
 		symbol: v.symbolField(p.Place(code, "symbol")), key: v.field(p.Place(code, "symbol_index")),
+		firm: v.field(p.Place(code, "mpid")),
 	}
 	if r.timestamp.exists() {
 		r.stream = r.symbol

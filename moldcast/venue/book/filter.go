@@ -41,7 +41,7 @@ type subject struct {
 	symbol string
 	kind   byte // the type of the message
 	op     op
-	detail uint64 // the price of a level, the kind of a system event, or the partition of a second
+	detail uint64 // the price of a level, the kind of a system event, the partition of a second, or a market maker
 }
 
 // A statement is a skipped message that a handler still needs.
@@ -154,6 +154,8 @@ func (f *Filter) Skip(data []byte, seq moldcast.Seq, p *moldcast.Piece) {
 	switch m.op {
 	case opStartDay:
 		clear(f.statements)
+	case opIgnore:
+		about.detail = r.firm.of(m)
 	case opEvent:
 		about.detail = uint64(m.data[r.byAt])
 	case opSecond:

@@ -37,7 +37,7 @@ var iexRows = []row{
 
 var deepPlusRows = []row{
 	{types: []byte("a"), op: opMalformed, by: "side", except: map[byte]op{'8': opAdd, '5': opAdd}}, // 8 buys, and 5 sells.
-	{types: []byte("M"), op: opModify},
+	{types: []byte("M"), op: opModify, keepsPriority: condition{field: "flags", mask: 1, value: 1}},
 	{types: []byte("R"), op: opDelete},
 	{types: []byte("L"), op: opExecute},
 	{types: []byte("T"), op: opHiddenTrade},

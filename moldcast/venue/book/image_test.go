@@ -1,6 +1,7 @@
 package book_test
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -34,11 +35,13 @@ func TestImageHasTheOrdersInTheirPriority(t *testing.T) {
 	itch := func(line string) []byte { return one(fields.ITCH, line) }
 	pitch := func(line string) []byte { return one(fields.PITCH, line) }
 	pillar := func(line string) []byte { return one(fields.Pillar, line) }
+	plus := func(line string) []byte { return one(fields.DEEPPlus, line) }
 	const maintainPriority, lostPosition = "\x03", "\x01"
 	openings := map[*fields.Protocol][][]byte{
-		fields.ITCH:   {itch("system O"), with(with(itch("add AAA 9 B 100 10"), 0, "F"), 36, "GSCO")},
-		fields.PITCH:  {with(pitch("add AAAAAAA 9 B 100 10"), 36, "GSCO")},
-		fields.Pillar: {pillar("directory AAA 6"), pillar("directory BBB 6"), with(pillar("add AAA 9 B 100 10"), 33, "GSCO")},
+		fields.ITCH:     {itch("system O"), with(with(itch("add AAA 9 B 100 10"), 0, "F"), 36, "GSCO")},
+		fields.PITCH:    {with(pitch("add AAAAAAA 9 B 100 10"), 36, "GSCO")},
+		fields.Pillar:   {pillar("directory AAA 6"), pillar("directory BBB 6"), with(pillar("add AAA 9 B 100 10"), 33, "GSCO")},
+		fields.DEEPPlus: {plus("system O"), plus("add AAA 9 B 100 10")},
 	}
 	for _, c := range []struct {
 		name     string
@@ -58,6 +61,8 @@ func TestImageHasTheOrdersInTheirPriority(t *testing.T) {
 		{"Pillar modify that loses its position", fields.Pillar, with(pillar("modify AAA 9 60 10"), 32, lostPosition), "5:100 9:60GSCO"},
 		{"Pillar modify of the price", fields.Pillar, pillar("modify AAA 9 60 9"), "5:100 9:60GSCO"},
 		{"Pillar replace", fields.Pillar, pillar("replace AAA 9 3 60 10"), "5:100 3:60GSCO"},
+		{"DEEP+ modify", fields.DEEPPlus, plus("modify AAA 9 60 10"), "5:100 9:60"},
+		{"DEEP+ modify that maintains priority", fields.DEEPPlus, with(plus("modify AAA 9 60 10"), 1, "\x01"), "9:60 5:100"},
 	} {
 		s := stream{c.protocol, slices.Concat(openings[c.protocol], [][]byte{one(c.protocol, "add BBB 5 B 100 10"), c.change})}
 		// The second sequence passes 2³² between the two orders.
@@ -71,6 +76,21 @@ func TestImageHasTheOrdersInTheirPriority(t *testing.T) {
 				t.Errorf("%s from %d: got %v with the fault %q, want %s", c.name, first, got, image.Fault, c.want)
 			}
 		}
+	}
+}
+
+func TestAnOpeningHasTheNewestPositionOfEachMarketMaker(t *testing.T) {
+	s := encodeAll(fields.ITCH, []string{"system O", "directory AAA"})
+	position := func(firm, state string) []byte {
+		return slices.Concat([]byte("L"), s.messages[1][1:11], []byte(firm+"AAA     YN"+state))
+	}
+	day := append(s.messages, position("GSCO", "A"), position("MSCO", "A"), position("GSCO", "W"))
+	f := book.NewFilter(s.config(nil), []string{"AAA"})
+	for i, m := range day {
+		f.Skip(m, moldcast.Seq(i+1), &moldcast.Piece{Time: 1})
+	}
+	if got, _ := f.Opening(6); !slices.EqualFunc(got, slices.Delete(day, 2, 3), bytes.Equal) {
+		t.Errorf("the opening is %q", got)
 	}
 }
 
