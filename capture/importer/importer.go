@@ -127,7 +127,7 @@ type importer struct {
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
 
-	readsFixtures bool // see fixture.go
+	fixtureMark string // ends the name of each channel if the files are fixtures; see fixture.go
 
 	// These continue from one message file to the next.
 	nextSeq  moldcast.Seq // for the next message without a number

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"context"
+	"hash/crc32"
 	"math"
 	"net/netip"
 	"slices"
@@ -24,7 +25,8 @@ type fileScan struct {
 	portless     map[netip.Addr]dissect.Fault // multicast addresses of datagrams whose UDP header is missing
 	headerFault  dissect.Fault                // of the last frame whose UDP header could not be read
 
-	hasFixture, hasOthers bool // Some datagrams are of a fixture, and some are not.
+	hasFixture, hasOthers bool   // Some datagrams are of a fixture, and some are not.
+	fixtureSum            uint32 // the CRC of the former
 }
 
 func (scan fileScan) has(dst netip.AddrPort) bool {
@@ -57,6 +59,7 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 		s.Add(p)
 		if p.Src.Addr() == moldcast.FixtureSender {
 			scan.hasFixture = true
+			scan.fixtureSum = crc32.Update(scan.fixtureSum, crc32.IEEETable, p.Payload)
 		} else {
 			scan.hasOthers = true
 		}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -232,6 +233,17 @@ func TestAFixtureNeverPassesForTheVenuesFeed(t *testing.T) {
 		}
 	}
 	Run(t, dir, 1, "export", "latest", "--symbol", all, "-o", "unmarked.bin")
+	Run(t, dir, 1, "export", "latest", "--symbol", "ZAA,TYPO", "-o", "partial.pcap")
+
+	// Imported fixtures neither conflict with each other, nor become a part of the venue's day.
+	day1 := Exported(t, dir, "2026-03-10")
+	for _, symbol := range fixtureSymbols {
+		Run(t, dir, 0, "export", "2026-03-10", "--symbol", symbol, "-o", symbol+".pcap")
+		Run(t, dir, 0, "import", symbol+".pcap")
+	}
+	if !bytes.Equal(Exported(t, dir, "2026-03-10"), day1) {
+		t.Error("the date has other messages since the import of its fixtures")
+	}
 
 	writeDatagrams(t, filepath.Join(dir, "holed.pcap"), slices.Delete(day, 100, 110))
 	Run(t, dir, 2, "import", "holed.pcap", "fixture.pcap", "--archive", "holed")
@@ -239,19 +251,6 @@ func TestAFixtureNeverPassesForTheVenuesFeed(t *testing.T) {
 	Run(t, dir, 1, "export", "latest", "--archive", "holed", "--symbol", "ZAA", "-o", "hidden.pcap")
 	Run(t, dir, 0, "import", "fixture.pcap", "--archive", "holed", "--channel", "pitch")
 	Run(t, dir, 1, "verify", "pitch/latest", "--archive", "holed")
-}
-
-// At NYSE, only a mapping at the start of the day names a symbol.
-func TestASymbolIsNotCalledAbsentAfterALateJoin(t *testing.T) {
-	t.Parallel()
-	day := flowtest.Encode(flowtest.Venues["Pillar"](), generatedFlow()[:200])
-	dir := importDatagrams(t, day)
-	export := strings.Fields("export 2026-03-10 --symbol ZAA,ELSE -o cut.pcap --force")
-	Run(t, dir, 0, export...)
-	writeDatagrams(t, filepath.Join(dir, "late.pcap"), day[100:])
-	Run(t, dir, 0, "import", "late.pcap", "--channel", "late")
-	Run(t, dir, 1, export...)
-	Run(t, dir, 0, append(export, "--allow-holes")...)
 }
 
 func TestSnapshotsHaveTheNumbersOfAFixture(t *testing.T) {

@@ -77,6 +77,10 @@ func isSecondary(i store.Info, channel string) bool {
 // secondary. They are sorted by channel, unit and time. A unit is a numbered part of a divided feed, and unit 2 precedes unit 10.
 func primaryOf(candidates []*candidate, channel string) []*candidate {
 	primary := filter(candidates, func(c *candidate) bool { return c.hasTimes() && !isSecondary(c.Info, channel) })
+	// A fixture repeats messages of the venue's feed, so beside real recordings it counts only if its channel is named.
+	if ofVenue := filter(primary, func(c *candidate) bool { return !c.IsFixture }); len(ofVenue) > 0 {
+		primary = ofVenue
+	}
 	// A recording with only the heartbeats of a night must not hide the recording of the day before.
 	if busy := slices.DeleteFunc(slices.Clone(primary), (*candidate).IsIdle); len(busy) > 0 {
 		primary = busy

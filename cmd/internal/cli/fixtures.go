@@ -15,7 +15,7 @@ func (e *env) withFixtures(ctx context.Context, spans []span.Span, symbols []str
 	if len(symbols) == 0 {
 		return use(spans)
 	}
-	cutter, err := fixture.NewCutter(fixture.Config{Symbols: symbols, AllowHoles: e.AllowHoles, MinFree: e.cfg.Reserve().On(os.TempDir())})
+	cutter, err := fixture.NewCutter(fixture.Config{Symbols: symbols, AllowHoles: e.AllowHoles, Notef: e.notef, MinFree: e.cfg.Reserve().On(os.TempDir())})
 	if err != nil {
 		return err
 	}
@@ -36,12 +36,8 @@ func (e *env) withFixtures(ctx context.Context, spans []span.Span, symbols []str
 	if err != nil {
 		return err
 	}
-	absent, err := cutter.Absent()
-	if err != nil {
+	if err := cutter.CheckSymbols(); err != nil {
 		return err
-	}
-	if len(absent) > 0 {
-		e.notef("no message has named %s", term.Some(absent))
 	}
 	return use(fixtures)
 }

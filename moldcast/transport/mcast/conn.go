@@ -157,6 +157,8 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 	switch err := unix.Connect(s.fd, &unix.SockaddrInet4{Port: int(c.Addr.Port()), Addr: c.Addr.Addr().As4()}); {
 	case err == unix.ENETUNREACH && ifi == nil:
 		return noRoute(c.Addr.Addr())
+	case err == unix.ENETUNREACH && ifi.Flags&net.FlagUp == 0:
+		return errDown(ifi.Name)
 	case err == unix.EACCES: // The socket lacks SO_BROADCAST.
 		return fmt.Errorf("%w %v is for broadcasts; want a multicast group, or the address of one receiver", ErrAddress, c.Addr.Addr())
 	case err != nil:

@@ -139,11 +139,15 @@ func (l *outgoingLink) check(conn *Conn) error {
 	switch {
 	case l.request == nil:
 	case unix.IoctlIfreq(conn.fd, unix.SIOCGIFFLAGS, l.request) != nil || l.request.Uint16()&unix.IFF_UP == 0:
-		l.fault = fmt.Errorf("interface %s is down; run `ip link set %[1]s up`", l.name)
+		l.fault = errDown(l.name)
 	case l.request.Uint16()&unix.IFF_RUNNING == 0:
 		l.fault = fmt.Errorf("interface %s has no carrier; check its cable, and the port at the other end", l.name)
 	default:
 		l.fault = nil
 	}
 	return l.fault
+}
+
+func errDown(name string) error {
+	return fmt.Errorf("interface %s is down; run `ip link set %[1]s up`", name)
 }

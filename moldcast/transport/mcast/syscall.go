@@ -62,7 +62,7 @@ func packetSocket() (int, error) {
 // on ifi, which may be nil.
 func checkPacketAccess(ifi *net.Interface) error {
 	if ifi == nil {
-		return fmt.Errorf("%w is not known: name it", ErrInterface)
+		return fmt.Errorf("%w is not known: name it with --interface", ErrInterface)
 	}
 	fd, err := packetSocket()
 	if err != nil {
