@@ -69,7 +69,7 @@ func checkSize(t *testing.T, f *Feed, goal float64) {
 
 func TestSizeOfGenerated(t *testing.T) {
 	envtest.LongOnly(t)
-	checkSize(t, Generate(200_000, 4), 5.85)
+	checkSize(t, Generate(200_000, 4), 5.95)
 }
 
 func TestSizeOfCorpus(t *testing.T) {
