@@ -113,6 +113,11 @@ func (s *Stream) prepareLoops() (err error) {
 	return err
 }
 
+// losesOrdersInLoops reports whether a later loop of s empties books that were filled before its range. It needs prepareLoops.
+func losesOrdersInLoops(s Stream) bool {
+	return s.first.Msgs.Len() > 0 && feed.RenewalOf(s.sentFeed()) != feed.BySession && s.Range.First > s.View.Extent().First
+}
+
 // beginsWithRenewal reports whether an inserted packet precedes the recorded ones in this loop.
 func (s *Stream) beginsWithRenewal() bool { return s.isRepeat && s.numbering.renews() }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 )
@@ -80,11 +79,11 @@ func New(c Config) (*Player, error) {
 			if err := s.prepareLoops(); err != nil {
 				return nil, err
 			}
-			if feed.RenewalOf(s.sentFeed()) != feed.BySession && s.Range.First > s.View.Extent().First {
-				c.Log.Warn("each later loop begins with empty books, and lacks the orders from before the range", "recording", s.View.Ref().String(),
-					"help", "--symbol restates the open orders of a stock exchange in each loop")
-			}
 		}
+	}
+	if i := slices.IndexFunc(c.Streams, losesOrdersInLoops); i >= 0 {
+		c.Log.Warn("each later loop begins with empty books, and lacks the orders from before the range", "first_recording", c.Streams[i].View.Ref().String(),
+			"help", "--symbol restates the open orders of a stock exchange in each loop")
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.late = late.NewReporter(c.Log, LateHelp)
