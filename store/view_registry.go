@@ -22,7 +22,7 @@ import (
 // These limits bound the memory for reading, however many recordings are loaded.
 const (
 	openTables   = 64  // segments that are kept open
-	cachedBlocks = 128 // decoded blocks that are kept as packets, which take up to 0.8 MB each
+	cachedBlocks = 128 // decoded blocks that are kept as packets, which need at most 0.8 MB each
 	cachedFlats  = 192 // and those that are kept only as messages, for requests, which take 0.2 MB
 )
 
