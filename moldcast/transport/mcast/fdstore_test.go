@@ -214,6 +214,40 @@ func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
 	}
 }
 
+// A hookedStore calls onKeep when a new line has joined its group, and no ring is read.
+type hookedStore struct {
+	*fdStore
+	onKeep func()
+}
+
+func (k *hookedStore) Keep(name string, fd int) {
+	k.fdStore.Keep(name, fd)
+	k.onKeep()
+}
+
+func TestLineLearnsOfDropsThatWereFetchedWhileItOpened(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	ip(t, "link set lo up")
+	hub, store := &Hub{Backend: RingBackend}, &hookedStore{newFDStore(t), func() {}}
+	add := func(line ListenConfig) *Inbox {
+		line.FDStore = store
+		in := must[[]*Inbox](t)(hub.Open([][]ListenConfig{{line}}, nil))[0]
+		t.Cleanup(func() { in.Close() })
+		return in
+	}
+	first := add(groupLine(0))
+	var dropped uint64
+	store.onKeep = func() {
+		(&numberedStream{t: t, out: dial(t, groupLine(1).Addr, SendConfig{})}).send(5000, 1400)
+		dropped = first.Counters().KernelDropped // Each round of the Loop fetches them too.
+	}
+	if got := add(groupLine(1)).Dropped(0); dropped == 0 || got != dropped {
+		t.Errorf("the new line knows of %d of the ring's %d drops", got, dropped)
+	}
+}
+
 func TestNoChangeOfOtherLinesCostsALineItsBacklog(t *testing.T) {
 	envtest.LongOnly(t)
 	onBothBackends(t, func(t *testing.T, backend Backend) {

@@ -233,6 +233,9 @@ func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inherit
 		return net.ErrClosed
 	}
 	p.assignRings(added, inherited)
+	// A line counts the drops that are fetched after this call. Each round of the Loop fetches them, so the call must precede
+	// the unlock. Otherwise the drops of a whole restart could count for no line.
+	p.describeLines()
 	for number, ring := range p.rings {
 		switch {
 		case !ring.hasNewGroups: // Its filter is up to date.
