@@ -105,12 +105,13 @@ func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 		// These restarts need less evidence. No new session name announces them, and a quiet feed may send only one packet.
 		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
 	}
+	repeatsNumbers := pr.conflicts() && (back || !pr.mayBeStandby())
 	switch {
 	case pr.isOutvoted() && !pr.followsTarget: // It has no messages, a rival has arrived, and its sender did not follow the target.
 		return pr.judgeOutvoted(e)
-	case pr.endsTarget():
+	case pr.endsTarget(), repeatsNumbers && pr.reset:
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
-	case pr.conflicts() && (back || !pr.mayBeStandby()):
+	case repeatsNumbers:
 		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
 	case t.BeginsAfterRollOver(&pr.Packets[0].Packet):
 		return "the file is from before a roll-over of the sequence numbers"
