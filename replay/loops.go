@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
 )
 
 // This file lets a replay play its recordings several times to a handler that keeps running. The first loop has the recorded
@@ -113,9 +114,17 @@ func (s *Stream) prepareLoops() (err error) {
 	return err
 }
 
-// losesOrdersInLoops reports whether a later loop of s empties books that were filled before its range. It needs prepareLoops.
-func losesOrdersInLoops(s Stream) bool {
-	return s.first.Msgs.Len() > 0 && feed.RenewalOf(s.sentFeed()) != feed.BySession && s.Range.First > s.View.Extent().First
+// CheckSnapshots returns an error if a later loop would empty books that a snapshot of v has filled, and never fill them again.
+// The handler would then go on with wrong books.
+func (p *Player) CheckSnapshots(v *store.View) error {
+	for _, s := range p.cfg.Streams {
+		emptiesBooks := s.first.Msgs.Len() > 0 && feed.RenewalOf(s.sentFeed()) != feed.BySession
+		if s.View == v && emptiesBooks && s.Range.First > v.Extent().First {
+			const remedy = "replay it from its first message, or add --symbol for a stock exchange, which restates them in each loop"
+			return fmt.Errorf("each later loop of %v would lack the orders from before the range, although its snapshots have them; %s", v.Ref(), remedy)
+		}
+	}
+	return nil
 }
 
 // beginsWithRenewal reports whether an inserted packet precedes the recorded ones in this loop.

@@ -81,10 +81,6 @@ func New(c Config) (*Player, error) {
 			}
 		}
 	}
-	if i := slices.IndexFunc(c.Streams, losesOrdersInLoops); i >= 0 {
-		c.Log.Warn("each later loop begins with empty books, and lacks the orders from before the range", "first_recording", c.Streams[i].View.Ref().String(),
-			"help", "--symbol restates the open orders of a stock exchange in each loop")
-	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.late = late.NewReporter(c.Log, LateHelp)
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}

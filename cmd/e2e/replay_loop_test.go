@@ -110,9 +110,8 @@ func TestACaptureOfThreeLoopsHasTheOriginalBooksAfterEach(t *testing.T) {
 func TestAHandlerJoinsALaterLoopWithASnapshot(t *testing.T) {
 	envtest.LongOnly(t)
 	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
-		const first = 1000
-		length := uint64(len(d.messages) + 1 - first)
-		ready := d.serve(fmt.Sprintf("replay latest --from-seq %d --loop forever --linger 0s --set paused=true --http 127.0.0.1:0 --group %s", first, newGroup(t, 11)), "--retransmit-listen")
+		const flags = " --loop forever --linger 0s --set paused=true --http 127.0.0.1:0 --group "
+		ready := d.serve("replay latest"+flags+newGroup(t, 11), "--retransmit-listen")
 		control := &driven{t: t, http: ready["http"].(string)}
 		control.post("step?packets=100000")
 		envtest.Eventually(t, "the second loop", func() bool { return Number(t, Status(t, control.http), "loop") == 2 })
@@ -120,9 +119,26 @@ func TestAHandlerJoinsALaterLoopWithASnapshot(t *testing.T) {
 		control.post(fmt.Sprint("seek?seq=", recorded))
 		d.session = ""
 		s := d.snapshot(ready)
-		if want := map[string]uint64{"ITCH": recorded, "PITCH": recorded + length + 1, "Pillar": recorded - first + 2}[d.protocol]; s.Next != want {
+		if want := map[string]uint64{"ITCH": recorded, "PITCH": recorded + uint64(len(d.messages)) + 1, "Pillar": recorded}[d.protocol]; s.Next != want {
 			t.Fatalf("the snapshot lacks message %d, want %d", s.Next, want)
 		}
 		s.WantBooks(t, d.protocol, d.messages[:recorded-1], d.messages[recorded-1:])
+	})
+}
+
+// After a Unit Clear or a reset, nothing would restate the orders that a snapshot of the first loop has.
+func TestALoopWithSnapshotsMustNotBeginDuringTheDay(t *testing.T) {
+	envtest.LongOnly(t)
+	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
+		args := d.withService("replay latest --from-seq 1000 --loop 2 --linger 0s --speed max --group "+newGroup(t, 11), "--retransmit-listen")
+		p := Start(t, d.dir, args...)
+		if d.protocol == "ITCH" { // Its handler needs another snapshot for each session.
+			p.Exit(0)
+			return
+		}
+		p.Exit(2)
+		if !strings.Contains(p.Stderr.String(), "would lack the orders from before the range") {
+			t.Errorf("the refusal is %q", &p.Stderr)
+		}
 	})
 }

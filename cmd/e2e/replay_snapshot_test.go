@@ -60,14 +60,19 @@ func forEachSnapshotService(t *testing.T, test func(*testing.T, snapshotDay)) {
 	}
 }
 
-// serve starts a command with the venue's service, and returns its ready event. listen is its flag for requests.
-func (d snapshotDay) serve(command, listen string) map[string]any {
+// withService returns the arguments of a command with the venue's service. listen is its flag for requests.
+func (d snapshotDay) withService(command, listen string) []string {
 	service := map[string]string{
 		"ITCH":   "--snapshot-listen 127.0.0.1:0,login=login",
 		"PITCH":  "--snapshot-listen 1@127.0.0.1:0,login=login",
 		"Pillar": fmt.Sprintf("--snapshot-group %s %s 127.0.0.1:0,login=login,answers=%s", d.refreshes, listen, newGroup(d.t, 13)),
 	}
-	return Start(d.t, d.dir, strings.Fields(command+" --interface lo "+service[d.protocol])...).Event("ready")
+	return strings.Fields(command + " --interface lo " + service[d.protocol])
+}
+
+// serve starts such a command, and returns its ready event.
+func (d snapshotDay) serve(command, listen string) map[string]any {
+	return Start(d.t, d.dir, d.withService(command, listen)...).Event("ready")
 }
 
 func (d snapshotDay) snapshot(ready map[string]any) snapshottest.Snapshot {

@@ -48,6 +48,9 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 	}
 	// The order books of each recording with a snapshot service are built now, so that the first client need not wait.
 	for _, r := range s.snapshotted {
+		if err := player.CheckSnapshots(r.View); err != nil {
+			return nil, usagef("--loop: %v", err)
+		}
 		err := s.images.Prepare(ctx, r.View, r.Served.Position())
 		if err != nil && !errors.Is(err, book.ErrNoSchema) { // CME's snapshot loop reports a missing schema itself.
 			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
