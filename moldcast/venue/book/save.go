@@ -21,7 +21,7 @@ import (
 // decoder, or in Load, that must read the same values in the same order.
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 9
+const saveVersion = 10
 
 var (
 	errSaved   = errors.New("the saved books are damaged, or have another version or other definitions")
