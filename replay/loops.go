@@ -120,8 +120,8 @@ func (p *Player) CheckSnapshots(v *store.View) error {
 	for _, s := range p.cfg.Streams {
 		emptiesBooks := s.first.Msgs.Len() > 0 && feed.RenewalOf(s.sentFeed()) != feed.BySession
 		if s.View == v && emptiesBooks && s.Range.First > v.Extent().First {
-			const remedy = "replay it from its first message, or add --symbol for a stock exchange, which restates them in each loop"
-			return fmt.Errorf("each later loop of %v would lack the orders from before the range, although its snapshots have them; %s", v.Ref(), remedy)
+			const remedy = "replay it from its first message, or add --symbol, which restates the open orders except at CME"
+			return fmt.Errorf("%v: the second loop would lack the orders from before the range, which a snapshot has supplied; %s", v.Ref(), remedy)
 		}
 	}
 	return nil

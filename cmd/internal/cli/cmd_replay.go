@@ -272,7 +272,7 @@ func (c *replayCommand) namedStreams(spans []span.Span) ([]replay.Stream, error)
 	return streams, nil
 }
 
-// assignServers checks that receivers and servers can tell the streams apart in each loop, and gives each stream its servers.
+// assignServers checks that receivers and servers can distinguish the streams in each loop, and gives each stream its servers.
 func (c *replayCommand) assignServers(streams []replay.Stream) error {
 	if err := replay.CheckLoop(streams, int(c.Loop)); err != nil {
 		return usagef("--loop: %v", err)
