@@ -39,6 +39,7 @@ type channel struct {
 	feed     feed.Properties
 	periods  hours.Periods
 	arbiter  *arbiter.Arbiter
+	batcher  arbiter.Batcher            // holds packets back, so flush must precede each other use of the arbiter
 	groups   []string                   // the address of each line, by its number
 	controls knownControls              // recognizes heartbeats and the like that are stored already
 	captured map[arbiter.ID]*store.View // the recordings that a running capture writes; see divert
@@ -107,24 +108,29 @@ func (c *channel) offer(p *merge.Packet) {
 		c.lastOnLine[p.Line] = positionOf(p)
 	}
 	c.offered = p.Stamp
-	c.arbiter.Offer(c.now, p)
+	c.batcher.Offer(c.arbiter, c.now, p)
 }
+
+func (c *channel) flush() { c.batcher.Flush(c.arbiter, c.now) }
 
 // addAnswer imports a retransmission, which only fills gaps and does not advance the clock. The arbiter cannot
 // return a failure of the archive, so the importer keeps that in its field err.
 func (c *channel) addAnswer(p *merge.Packet) error {
 	c.releaseAll()
+	c.flush()
 	c.arbiter.OfferAnswer(c.now, p)
 	return c.im.err
 }
 
 func (c *channel) advance(step time.Duration) {
 	// Each packet has its own instant, so that the arbiter sees their order.
-	c.now = c.now.Add(min(max(step, 1), maxStep))
-	if c.now >= c.nextPoll {
-		c.nextPoll = c.now.Add(pollEvery)
-		c.arbiter.Poll(c.now)
+	next := c.now.Add(min(max(step, 1), maxStep))
+	if next >= c.nextPoll {
+		c.flush()
+		c.nextPoll = next.Add(pollEvery)
+		c.arbiter.Poll(next)
 	}
+	c.now = next
 }
 
 // endBatch must be called after the last packet of each batch.
@@ -136,6 +142,7 @@ func (c *channel) endBatch() {
 // decideAll makes the arbiter store or reject the packets that it still holds, and lets a long silence pass. What follows is
 // then judged as it would be in an import of its own.
 func (c *channel) decideAll() {
+	c.flush()
 	c.arbiter.Close(c.now)
 	c.now = c.now.Add(c.arbiter.Silence())
 	c.latest, c.previous = 0, 0

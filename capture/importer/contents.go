@@ -34,7 +34,7 @@ type Content struct {
 	from, to moldcast.Stamp // become FirstTime and LastTime
 
 	// These show whether the spec of a feed finds the numbers.
-	isOfSpec  bool                 // the user has given the spec; the import has not guessed it
+	isOfSpec  bool                 // the user has given the spec; the import has not detected it
 	next      map[int]moldcast.Seq // the expected number on each line
 	jumps     uint64               // packets that do not continue their line
 	firstJump jump
@@ -62,7 +62,7 @@ func (c *channel) count(p *merge.Packet) {
 	if x == nil {
 		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.FullName(), from: p.Stamp}
 		x.Groups = append([]string{}, c.groups...)
-		x.isOfSpec = c.feed.Spec != "" && !slices.ContainsFunc(c.groups, c.im.isGuessed)
+		x.isOfSpec = c.feed.Spec != "" && !slices.ContainsFunc(c.groups, c.im.isRecognized)
 		x.next = map[int]moldcast.Seq{}
 		c.im.contents[key] = x
 	}

@@ -18,7 +18,7 @@ import (
 
 // This file finds the feeds in capture files without importing them. It lets an importer read the files as a dry run, and then
 // describes what that has left in it. im.streams has the flows (the datagrams to one address and port), grouped into
-// channels, and the traffic of each. im.report.Unread names what was not read, and im.guessed the flows whose feed is assumed.
+// channels, and the traffic of each. im.report.Unread names what was not read.
 // A line is one of the redundant copies in which a venue sends a channel, such as A and B.
 
 // maxNoted bounds the senders and the units that are remembered of one stream. A stream is the datagrams to one address and
@@ -40,8 +40,7 @@ type FoundChannel struct {
 	Answers []FoundLine // retransmission groups, and unicast answers of a request server
 	Units   []uint32    // ascending; nil unless the feed has units
 
-	IsGuessed bool           // The feed is assumed, because no other one fits.
-	MayPair   netip.AddrPort // if valid, a group of another channel that may be a line of this one
+	MayPair netip.AddrPort // if valid, a group of another channel that may be a line of this one
 }
 
 // A FoundLine is the destination of a stream.
@@ -120,7 +119,7 @@ func (im *importer) plant() *Plant {
 }
 
 func (im *importer) foundChannel(flows capfile.Channel) FoundChannel {
-	c := FoundChannel{Feed: flows[0].Feed, IsGuessed: im.guessed[flows[0].Dst] != nil}
+	c := FoundChannel{Feed: flows[0].Feed}
 	units := map[uint32]bool{}
 	for _, f := range flows {
 		seen := im.streams.targets[f].seen

@@ -114,7 +114,7 @@ func (f *file) head() ([]byte, error) {
 	defer closeContent()
 	head, err := io.ReadAll(io.LimitReader(content, sniffSize))
 	if err != nil {
-		err = fmt.Errorf("%w: %v", capfile.ErrCompressed, err)
+		err = capfile.CauseOf(err)
 	}
 	return head, err
 }

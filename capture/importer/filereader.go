@@ -83,20 +83,6 @@ func (s *fileReader) compare(o *fileReader) int {
 	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.highestLine, o.file.highestLine), cmp.Compare(s.file.period.from, o.file.period.from))
 }
 
-// readPackets calls each for every datagram of a capture file.
-func (im *importer) readPackets(ctx context.Context, f *file, each func(*dissect.Packet)) error {
-	s := fileReader{im: im, file: f}
-	defer s.close()
-	for {
-		if err := s.read(ctx); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		each(&s.packet)
-	}
-}
-
 // reportEnd reports why a file could not be read to its end in either pass.
 func (im *importer) reportEnd(ctx context.Context, f *file, err error) {
 	if err == io.EOF {

@@ -55,7 +55,7 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 		faulty bool
 	}{
 		"fraction of 1 s":  {fifth(atFraction, binary.LittleEndian.AppendUint32(nil, 1e9)...), "1..10 10 new", "carried over (frame 5)", false},
-		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10 10 new", "carried over (frame 5)", false},
+		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10 10 new", "previous frame is used (frame 5)", false},
 		"no time":          {fifth(atSeconds, make([]byte, 8)...), "1..10 10 new", "previous frame is used (frame 5)", false},
 		"no first time":    {func(i int, record []byte) { clear(record[:8*max(0, 1-i)]) }, "1..10 10 new", "first one in the file", false},
 		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..4 4 new", "(frame 5): invalid length", true},

@@ -306,7 +306,7 @@ func TestImportNumbersAndTimesABinaryFile(t *testing.T) {
 	}{
 		{"cut", content[:len(content)-3], fmt.Sprintf("byte %d: ", len(content)-22)},
 		{"long", append(binaryFile(short), long...), fmt.Sprintf("byte 7: the message has %d bytes, but the limit is 65485", moldcast.MaxMessage+1)},
-		{"rest", append(bytes.Clone(content), 0, 0, 1, 2, 3), "but 3 bytes follow"},
+		{"rest", append(bytes.Clone(content), 0, 0, 1, 2, 3), "but more bytes follow"},
 	} {
 		s, errs := importFaulty(t, archiveDir(t), config{Session: session("S")}, tempFile(t, "x.itch", c.file))
 		if !strings.Contains(errs, c.text) || s.Messages == 0 || s.Faults != 1 {

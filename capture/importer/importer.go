@@ -8,6 +8,7 @@
 //	find the files     inputs.go
 //	first pass         Which flows are feeds, and which are lines of one channel?   streams.go, names.go
 //	second pass        files ─► merged by time ─► channel ─► arbiter ─► take        batches.go, merge.go, take.go
+//	                   For a temporary archive, both passes are one.                trial.go
 //	finish             makes the recordings durable, and reports                    result.go, report.go
 //
 // Every message is stored, found to be stored already, or reported as a fault. Importing a file again adds nothing. A group of
@@ -31,7 +32,6 @@ import (
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
@@ -81,6 +81,10 @@ type Config struct {
 	Preview      func(Beginning)
 	PreviewAfter int
 
+	// Discard is set if the archive is temporary, and is empty at first. It deletes all that the closed archive has. That allows
+	// reading a capture file only once; see trial.go.
+	Discard func() error
+
 	// These are required.
 	Stdin    io.Reader                               // the file "-"
 	Open     func() (*store.Archive, error)          // called only if there is something to import, so a useless file creates no archive
@@ -121,7 +125,8 @@ type importer struct {
 	isRead      bool                                   // all files were read without an error
 	streams     *streams                               // the result of the first pass
 	sorter      sorter                                 // puts datagrams into the order of time
-	guessed     map[netip.AddrPort]feed.Framing        // the feeds that guessFeeds has assumed
+	recognized  map[netip.AddrPort]feed.Framing        // the feeds that recognizeFeeds has found
+	trial       *trial                                 // nil unless the plan is made from the beginning of the file; see trial.go
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // the corrections for lines whose times disagree with the other line
 	isReadLast  map[netip.AddrPort]bool                // those of the corrected lines that the second pass reads last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
@@ -192,6 +197,7 @@ func newImporter(cfg Config) *importer {
 	return &importer{
 		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
+		recognized: map[netip.AddrPort]feed.Framing{},
 	}
 }
 
@@ -241,12 +247,12 @@ func (im *importer) readToEnd(ctx context.Context) error {
 
 // readFiles runs both passes.
 func (im *importer) readFiles(ctx context.Context) (err error) {
+	if im.mayReadOnce() {
+		return im.readOnce(ctx)
+	}
 	im.streams, err = im.firstPass(ctx)
 	if err != nil {
 		return err
-	}
-	if skipped := im.report.Skipped; len(skipped) > 0 {
-		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", brief.List(skipped, 5, ", "))
 	}
 	return im.secondPass(ctx)
 }

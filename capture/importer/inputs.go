@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -129,9 +130,12 @@ func (im *importer) setFormat(f *file) error {
 	if packedStart.MatchString(hex.EncodeToString(head)) { // It is a zip, 7z, rar or tar file.
 		return errPacked
 	}
+	if im.Format != capfile.BinaryFile && isERF(f.Name, head) {
+		return errERF
+	}
 	f.Format = formatOf(f.Name, head)
 	switch {
-	case len(head) == 0 && !isDamaged && !isAlone: // An empty file among others is skipped.
+	case len(head) == 0 && !isDamaged && !isAlone, bytes.HasPrefix(head, appleDouble): // An empty file among others is skipped.
 		f.Format = ""
 	case im.Format != "" && (isAlone || f.Format != "" || !im.Format.HasFrames()):
 		// --format applies, except that --format pcap does not claim an unrecognized file among others. A real pcap would have

@@ -45,6 +45,8 @@ func KindOf(name string) (Kind, error) {
 		return Unknown, err
 	case packedStart.MatchString(hex.EncodeToString(head)):
 		return Packed, nil
+	case isERF(name, head):
+		return Unknown, errERF
 	case len(head) == 0:
 		return Empty, nil
 	case format == "", format.HasFrames() && capfile.Sniff(head) == "":

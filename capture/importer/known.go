@@ -42,7 +42,7 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 			selected = selected || im.Session == nil || *im.Session == name || f.Feed.Properties().Dated()
 		}
 	}
-	needsNoLookup := im.DryRun || im.Channel != "" || im.Feed == (feed.Raw{})
+	needsNoLookup := im.DryRun || im.Discard != nil || im.Channel != "" || im.Feed == (feed.Raw{})
 	if !selected || needsNoLookup {
 		return nil, nil
 	}

@@ -79,6 +79,7 @@ func (m *fileMerger) run(ctx context.Context, files []*file) {
 		if err := s.read(ctx); err != nil {
 			f := s.file
 			s.close()
+			im.trial.end(err)
 			m.handOver(func() { im.reportEnd(ctx, f, err) })
 			queue = queue[1:]
 			continue
@@ -103,6 +104,9 @@ func (m *fileMerger) handOver(then func()) { m.handovers <- handover{m.im.sorter
 // streamOf returns the stream of p, or nil if p is not to be imported. It reports a damaged datagram.
 func (m *fileMerger) streamOf(p *dissect.Packet) *capfile.Flow {
 	flow, fault := m.streams.Judge(p)
+	if t := m.im.trial; t != nil && !t.holdsFor(p, flow) {
+		return nil
+	}
 	switch {
 	case flow == nil:
 		return nil

@@ -114,7 +114,8 @@ func (scan fileScan) whyNoFlow() string {
 	case len(reasons) > 0:
 		return brief.List(reasons, 3, "; ")
 	case len(others) > 0:
-		return "it holds no UDP over IP, only " + brief.List(others, 5, ", ")
+		return "it holds no UDP over IP, only " + brief.List(others, 5, ", ") +
+			"; only feeds over UDP can be read from a file, so capture their multicast groups, as with `tcpdump -i INTERFACE -w new.pcap udp`"
 	}
 	return "it holds no UDP over IP"
 }

@@ -74,6 +74,9 @@ func (t *take) begins(s capfile.Start) bool {
 
 // preview calls Config.Preview, unless packets still wait for their recording. The files have no further packet up to upTo.
 func (im *importer) preview(upTo moldcast.Stamp) {
+	for _, c := range im.channels {
+		c.flush()
+	}
 	if slices.ContainsFunc(im.channels, func(c *channel) bool { return len(c.waiting) > 0 || c.arbiter.IsUndecided() }) {
 		return
 	}

@@ -100,6 +100,15 @@ func newReport() Report {
 	}
 }
 
+// append adds the faults and the notes of another report.
+func (r *Report) append(o Report) {
+	r.Faults += o.Faults
+	for _, f := range o.FaultList {
+		r.FaultList = appendBounded(r.FaultList, f)
+	}
+	r.Notes = append(r.Notes, o.Notes...)
+}
+
 func appendBounded[T any](list []T, item T) []T {
 	if len(list) >= maxListed {
 		return list

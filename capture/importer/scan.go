@@ -3,6 +3,7 @@ package importer
 import (
 	"context"
 	"hash/crc32"
+	"io"
 	"math"
 	"net/netip"
 	"slices"
@@ -34,68 +35,106 @@ func (scan fileScan) has(dst netip.AddrPort) bool {
 	return found
 }
 
-// scanFile adds each datagram of f to the Survey in s. Damage only ends the scan of this file, and the second pass reports it.
+// A scanner adds the datagrams of one file to a Survey, and fills a fileScan.
 //
-// It also leaves times in f for the second pass. firstTime is that of the first datagram of any kind, and began that of the
-// first message of a feed. days has the UTC midnights before its packets. f.period and f.lines are only reset here, because it
-// is not known yet which flows are feeds.
-func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan, error) {
-	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]dissect.Fault{}}
-	type destination struct {
-		dst   netip.AddrPort
-		times *period
-	}
-	var recent [2]destination     // Nearly all packets go to two lines, so this saves the map access.
-	dataBefore := s.DataPackets() // The count rises with the first packet of f that has a message.
-	var today, latest moldcast.Stamp
-	// The files may be scanned more than once.
+// It also leaves times in the file for the second pass. firstTime is that of the first datagram of any kind, and began that of the
+// first message of a feed. days has the UTC midnights before its packets.
+type scanner struct {
+	fileScan
+	survey        *capfile.Survey
+	recent        [2]destination // Nearly all packets go to two lines, so this saves the map access.
+	dataBefore    int64          // Survey.DataPackets rises with the first packet of the file that has a message.
+	today, latest moldcast.Stamp
+}
+
+type destination struct {
+	dst   netip.AddrPort
+	times *period
+}
+
+// newScanner resets what an earlier scan has left in f. Its period and its lines are set later, when the feeds are known.
+func newScanner(f *file, s *capfile.Survey) *scanner {
 	f.firstTime = 0
 	f.began = 0
 	f.disorder = 0
 	f.period.from = math.MaxInt64 // It stays so in a file without a feed, which is then sorted last.
 	f.lines = map[*capfile.Flow]period{}
+	f.flows = nil
 	f.days = map[moldcast.Stamp]bool{}
-	f.damage = im.readPackets(ctx, f, func(p *dissect.Packet) {
-		s.Add(p)
-		if p.Src.Addr() == moldcast.FixtureSender {
-			scan.hasFixture = true
-			scan.fixtureSum = crc32.Update(scan.fixtureSum, crc32.IEEETable, p.Payload)
-		} else {
-			scan.hasOthers = true
-		}
-		if f.firstTime == 0 {
-			f.firstTime = p.Stamp
-		}
-		latest = max(latest, p.Stamp)
-		f.disorder = max(f.disorder, latest-p.Stamp)
-		if p.NoPort {
-			scan.addPortless(p)
-			return
-		}
-		if f.began == 0 && s.DataPackets() > dataBefore {
-			f.began = p.Stamp
-		}
-		if midnight := p.Stamp - p.Stamp%day; midnight != today && len(f.days) < maxDays {
-			f.days[midnight] = true
-			today = midnight
-		}
-		// Bring the destination of p to recent[0]: from recent[1] if it is there, and else from the map.
-		if p.Dst != recent[0].dst {
-			recent[0], recent[1] = recent[1], recent[0]
-		}
-		if p.Dst != recent[0].dst {
-			recent[0] = destination{p.Dst, scan.periodOf(p)}
-		}
-		times := recent[0].times
-		if times.from == 0 {
-			times.from = p.Stamp
-		}
-		times.to = p.Stamp
-	})
-	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n dissect.Note) bool {
+	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]dissect.Fault{}}
+	return &scanner{fileScan: scan, survey: s, dataBefore: s.DataPackets()}
+}
+
+func (s *scanner) add(p *dissect.Packet) {
+	f := s.file
+	s.survey.Add(p)
+	if p.Src.Addr() == moldcast.FixtureSender {
+		s.hasFixture = true
+		s.fixtureSum = crc32.Update(s.fixtureSum, crc32.IEEETable, p.Payload)
+	} else {
+		s.hasOthers = true
+	}
+	if f.firstTime == 0 {
+		f.firstTime = p.Stamp
+	}
+	s.latest = max(s.latest, p.Stamp)
+	f.disorder = max(f.disorder, s.latest-p.Stamp)
+	if p.NoPort {
+		s.addPortless(p)
+		return
+	}
+	if f.began == 0 && s.survey.DataPackets() > s.dataBefore {
+		f.began = p.Stamp
+	}
+	if midnight := p.Stamp - p.Stamp%day; midnight != s.today && len(f.days) < maxDays {
+		f.days[midnight] = true
+		s.today = midnight
+	}
+	// Bring the destination of p to recent[0]: from recent[1] if it is there, and else from the map.
+	if p.Dst != s.recent[0].dst {
+		s.recent[0], s.recent[1] = s.recent[1], s.recent[0]
+	}
+	if p.Dst != s.recent[0].dst {
+		s.recent[0] = destination{p.Dst, s.periodOf(p)}
+	}
+	times := s.recent[0].times
+	if times.from == 0 {
+		times.from = p.Stamp
+	}
+	times.to = p.Stamp
+}
+
+// finish needs the FrameNotes of the file.
+func (s *scanner) finish() fileScan {
+	s.file.lacksTimes = slices.ContainsFunc(s.file.FrameNotes, func(n dissect.Note) bool {
 		return n.Kind == dissect.TimeMissing || n.Kind == dissect.TimeInterpolated
 	})
-	return scan, ctx.Err()
+	return s.fileScan
+}
+
+// scanFile adds the datagrams of f to a Survey. Damage only ends the scan of this file, and the second pass reports it. A trial
+// scans only the beginning.
+func (im *importer) scanFile(ctx context.Context, f *file, survey *capfile.Survey) (fileScan, error) {
+	s := newScanner(f, survey)
+	r := fileReader{im: im, file: f}
+	err := r.read(ctx)
+	for ; err == nil; err = r.read(ctx) {
+		s.add(&r.packet)
+		if im.trial != nil && endsBeginning(f, survey, r.packet.Pos) {
+			break
+		}
+	}
+	r.close()
+	f.damage = damageOf(err)
+	return s.finish(), ctx.Err()
+}
+
+// damageOf returns nil for the regular end of a file.
+func damageOf(err error) error {
+	if err == io.EOF {
+		return nil
+	}
+	return err
 }
 
 // periodOf finds or adds the period of the destination of p. If the table is full, the result is not kept.

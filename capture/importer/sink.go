@@ -66,6 +66,9 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	}
 	refs, err := a.Refs(channel)
 	for _, ref := range slices.Backward(refs) {
+		if s.im.trial != nil { // It knows only the first days of its file, but the archive has nothing from another file.
+			inFile[ref.Session] = true
+		}
 		if !inFile[ref.Session] {
 			if isLater := bytes.Compare(ref.Session[:], id.Session[:]) > 0; isLater {
 				continue

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -24,7 +25,7 @@ import (
 // capfile.Survey makes these decisions. This file runs it, repeats it if a result changes how the files must be read, and
 // gives each stream its target. The second pass then reads the files again, and stores the messages.
 //
-// The importer is the state of the whole import, with the user's Config. This file leaves im.guessed, im.wrongClocks and
+// The importer is the state of the whole import, with the user's Config. This file leaves im.recognized, im.wrongClocks and
 // im.isReadLast there for later reads of the files. What the user must know goes to im.report, and does not stop the import.
 
 const day = moldcast.Stamp(24 * time.Hour)
@@ -61,9 +62,9 @@ func (to *target) unitOf(unit uint32) uint32 {
 	return unit
 }
 
-// scanAll reads every capture file once into a new Survey.
-func (im *importer) scanAll(ctx context.Context) (*streams, error) {
-	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}
+// newSurvey returns streams that have seen no datagram.
+func (im *importer) newSurvey() *streams {
+	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Recognized: im.recognized, Known: map[netip.AddrPort]feed.Framing{}}
 	for line, c := range im.Named { // These are the groups that the configuration file assigns to a channel.
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
 		// --feed overrides the configuration, except where that names the snapshot loop of the same feed.
@@ -71,10 +72,15 @@ func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 			options.Known[line] = c.Feed
 		}
 	}
-	s := &streams{Survey: capfile.NewSurvey(options), targets: map[*capfile.Flow]target{}}
+	return &streams{Survey: capfile.NewSurvey(options), targets: map[*capfile.Flow]target{}}
+}
+
+// scanAll reads every capture file once into a new Survey.
+func (im *importer) scanAll(ctx context.Context) (*streams, error) {
+	s := im.newSurvey()
 	for _, f := range im.files {
 		if f.Format.HasFrames() {
-			scan, err := im.scanFile(ctx, f, s)
+			scan, err := im.scanFile(ctx, f, s.Survey)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f.Name, err)
 			}
@@ -85,28 +91,26 @@ func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	return s, nil
 }
 
-// guessFeeds handles the flows that may be feeds, but that the Survey has not recognized. If the user has named no feed for
-// one, and exactly one packet format (Flow.Fits) can read it, that format is assumed, and the files are scanned again. Otherwise
-// it returns s.
-func (im *importer) guessFeeds(ctx context.Context, s *streams) (*streams, error) {
-	im.guessed = map[netip.AddrPort]feed.Framing{}
+// recognizeFeeds handles the flows that fit none of the framings that a Survey tries by itself. If the user has named no feed for
+// one, and its packets are evidently of another framing, the files are scanned again with that. Otherwise it returns s.
+func (im *importer) recognizeFeeds(ctx context.Context, s *streams) (*streams, error) {
+	before := len(im.recognized)
 	for _, f := range im.unreadFeeds(s.Flows()) {
 		isNamed := im.Feed != nil || im.Named[f.Dst].Feed != nil
-		if !isNamed && !f.Ambiguous && len(f.Fits) == 1 {
-			im.guessed[f.Dst] = f.Fits[0]
-			im.report.notef("%v: the feed is assumed to be %s, because no other one fits", f.Dst, f.Fits[0].Properties().Name)
+		if !isNamed && !f.Ambiguous && f.Evident != nil {
+			im.recognized[f.Dst] = f.Evident
 		}
 	}
-	if len(im.guessed) == 0 {
+	if len(im.recognized) == before {
 		return s, nil
 	}
 	im.total += im.done // The progress must allow for the repeated scan.
 	return im.scanAll(ctx)
 }
 
-func (im *importer) isGuessed(group string) bool {
-	dst, _ := netip.ParseAddrPort(group) // Anything else was not guessed.
-	return im.guessed[dst] != nil
+func (im *importer) isRecognized(group string) bool {
+	dst, _ := netip.ParseAddrPort(group) // Anything else was not recognized.
+	return im.recognized[dst] != nil
 }
 
 // correctClocks handles a line whose times disagree with those of its partner, as when two hosts have captured A and B. Such
@@ -114,7 +118,7 @@ func (im *importer) isGuessed(group string) bool {
 // returns s.
 func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, error) {
 	clocks := s.WrongClocks(moldcast.StampOf(im.Now()))
-	if len(clocks) == 0 {
+	if len(clocks) == 0 || im.trial != nil { // The survey of the whole file finds them again, and the trial then fails.
 		return s, nil
 	}
 	im.wrongClocks = map[netip.AddrPort]*capfile.WrongClock{}
@@ -134,10 +138,15 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 	if err != nil {
 		return nil, err
 	}
+	return im.plan(ctx, s)
+}
+
+// plan is firstPass after the scan.
+func (im *importer) plan(ctx context.Context, s *streams) (*streams, error) {
 	if err := im.checkFixtures(s.scans); err != nil {
 		return nil, err
 	}
-	s, err = im.guessFeeds(ctx, s)
+	s, err := im.recognizeFeeds(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -173,6 +182,9 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 				im.report.addNote(note.Kind, fmt.Sprintf("%s: %v", f.Name, note))
 			}
 		}
+	}
+	if skipped := im.report.Skipped; len(skipped) > 0 {
+		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", brief.List(skipped, 5, ", "))
 	}
 	return s, nil
 }

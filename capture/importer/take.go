@@ -160,34 +160,41 @@ func (t *take) seqRegressions() []moldcast.SeqRegression {
 }
 
 // Append stores the new messages of p, and counts the others as duplicates.
-func (t *take) Append(p moldcast.Piece) (int, error) {
+func (t *take) Append(p moldcast.Piece) (int, error) { return t.AppendBatch([]moldcast.Piece{p}) }
+
+// AppendBatch is Append for consecutive packets of one file.
+func (t *take) AppendBatch(pieces []moldcast.Piece) (int, error) {
 	if err := t.channel.im.err; err != nil {
 		return 0, err // A comparison may have failed.
 	}
 	t.isUsed = true
-	// The test is for speed: the CPU copies p more slowly just after a write to one of its fields.
-	if line := t.ownLine(p.Line); line != p.Line {
-		p.Line = line
+	for i := range pieces {
+		// The test is for speed: the CPU copies a piece more slowly just after a write to one of its fields.
+		if line := t.ownLine(pieces[i].Line); line != pieces[i].Line {
+			pieces[i].Line = line
+		}
 	}
+	first := pieces[0] // The recording may change the pieces.
+	all := moldcast.Range{First: first.First, Next: pieces[len(pieces)-1].Range().Next}
 	// The audit log must name a file before its first new message is stored.
-	if t.contribution.file != t.channel.file() && t.addsTo(p.Range()) {
+	if t.contribution.file != t.channel.file() && t.addsTo(all) {
 		if err := t.beginChange(); err != nil {
 			return 0, err
 		}
 	}
-	stored, err := t.Recording.Append(p)
+	stored, err := t.Recording.AppendBatch(pieces)
 	t.failOn(err)
 	if stored > 0 {
-		t.noteAdded(p.Range(), stored)
+		t.noteAdded(all, stored)
 	}
 	if err != nil {
 		return stored, err
 	}
 	t.result.Messages += uint64(stored)
-	t.result.Duplicates += uint64(p.Msgs.Len() - stored)
-	if stored < p.Msgs.Len() {
-		t.notePruned(p.First)
-		t.compareClock(&p)
+	t.result.Duplicates += all.Len() - uint64(stored)
+	if uint64(stored) < all.Len() {
+		t.notePruned(all.First)
+		t.compareClock(&first)
 	}
 	return stored, nil
 }

@@ -62,11 +62,52 @@ func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, 
 	if err != nil {
 		return Look{}, err
 	}
+	return rec.lookOf(books, symbol, at, depth)
+}
+
+func (rec *Recording) lookOf(books *book.Books, symbol string, at moldcast.Stamp, depth int) (Look, error) {
 	b := books.Book(symbol)
 	if b == nil {
 		return Look{}, fmt.Errorf("%v: %w %q up to that time", rec.view.Ref(), ErrNoSymbol, symbol)
 	}
 	return rec.look(books, b, at, depth), nil
+}
+
+// After is At for the book just after a message, or Overview if the symbol is empty. A time cannot name that moment, because
+// several messages may have the same one.
+func (rec *Recording) After(ctx context.Context, symbol string, seq moldcast.Seq, depth int) ([]Look, error) {
+	start := Start{Seq: seq + 1}
+	if err := rec.Index(ctx, start); err != nil {
+		return nil, err
+	}
+	symbols := slices.DeleteFunc([]string{symbol}, func(s string) bool { return s == "" })
+	r := rec.Reader(start, symbols...)
+	err := r.walk(ctx, start.Seq, func(Message) bool {
+		r.Queue(unwatched)
+		r.QueueRun(start.Seq, math.MaxInt64, unwatched)
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	rec.NoteAssumptions(r.Books)
+	if symbol == "" {
+		return rec.overview(r.Books, r.Clock), nil
+	}
+	look, err := rec.lookOf(r.Books, symbol, r.Clock, depth)
+	return []Look{look}, err
+}
+
+// SeqAt returns the last message before the first one that is later than a time. The error wraps ErrOutside if the time lies
+// outside the recording.
+func (rec *Recording) SeqAt(ctx context.Context, at moldcast.Stamp) (moldcast.Seq, error) {
+	first, last := rec.Span()
+	if at < first || at > last {
+		return 0, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
+	}
+	later, err := rec.FirstWithin(ctx, rec.view.Extent(), at+1, math.MaxInt64)
+	end := rec.view.Extent().Next
+	return cmp.Or(later, end) - 1, err
 }
 
 // Overview is At for the best prices of all symbols. The books with the most levels come first.
@@ -75,12 +116,16 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 	if err != nil {
 		return nil, err
 	}
+	return rec.overview(books, at), nil
+}
+
+func (rec *Recording) overview(books *book.Books, at moldcast.Stamp) []Look {
 	all, looks := books.All(), []Look{}
 	slices.SortStableFunc(all, func(a, b *book.Book) int { return b.Len() - a.Len() })
 	for _, b := range all {
 		looks = append(looks, rec.look(books, b, at, 1))
 	}
-	return looks, nil
+	return looks
 }
 
 // booksAt returns the books of some symbols, or of all, at a time. It also returns that time, with 0 replaced by the time of

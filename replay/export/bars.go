@@ -85,10 +85,10 @@ func (o *firstPass) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 	return key, t.Kind == book.Auction && o.amendments[key].seq > t.Seq
 }
 
-// finalSize returns the shares of a trade that stand in the end.
+// finalSize returns the shares of a trade that stand in the end. Those of a routed trade count at the venue where it has happened.
 func (o *firstPass) finalSize(t *trade) uint64 {
 	switch key, exists := o.amendmentOf(t); {
-	case t.IsAmendment() || key.kind == book.Broken:
+	case t.IsAmendment() || key.kind == book.Broken || t.Kind == book.Routed:
 		return 0
 	case exists:
 		return o.amendments[key].size
@@ -227,7 +227,7 @@ func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use
 
 func (w *barWriter) add(t *trade) {
 	switch size := w.firstPass.finalSize(t); {
-	case size == 0: // The trade is broken, or is itself an amendment.
+	case size == 0: // The trade is broken or routed, or is itself an amendment.
 	case t.Price == book.NoPrice:
 		w.x.report.Unpriced++
 		if b := w.unfinished[barKey{w.startOf(t.at), t.Symbol}]; b != nil { // A later trade finds its book degraded.

@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A Position is what the user has typed to name a moment: an arrival time, or the sequence number of the message just
+// A Position is what the user has typed to name a moment: a time, or the sequence number of the message just
 // before the moment.
 type Position struct {
 	time span.Time
@@ -23,17 +23,30 @@ type Position struct {
 // seqPattern matches a sequence number. It rejects a leading zero, because 0930 is more likely a mistyped time.
 var seqPattern = regexp.MustCompile(`^[1-9]\d*$`)
 
-// PositionForms describes what ParsePosition accepts.
-const PositionForms = span.TimeForms + ", or a sequence number"
-
 // ParsePosition reads a time or a sequence number.
-func ParsePosition(text string) (Position, bool) {
-	if seqPattern.MatchString(text) {
-		seq, err := strconv.ParseUint(text, 10, 64)
-		return Position{seq: moldcast.Seq(seq)}, err == nil
+func ParsePosition(text string) (Position, error) {
+	typed, err := span.ParseTime(text)
+	if err != span.ErrTime {
+		return Position{time: typed}, err
 	}
-	typed, ok := span.ParseTime(text)
-	return Position{time: typed}, ok
+	if seq, notNumber := strconv.ParseUint(text, 10, 64); notNumber == nil && seqPattern.MatchString(text) {
+		return Position{seq: moldcast.Seq(seq)}, nil
+	}
+	return Position{}, fmt.Errorf("%w, or a sequence number", err)
+}
+
+// After returns the Position just after a message.
+func After(seq moldcast.Seq) Position { return Position{seq: seq} }
+
+// Seq returns the sequence number, or 0 if p is a time.
+func (p Position) Seq() moldcast.Seq { return p.seq }
+
+// CheckWithin fails if p is a sequence number outside a selected part of a recording. The error wraps books.ErrOutside.
+func (p Position) CheckWithin(s span.Span) error {
+	if p.seq != 0 && !s.Whole.Contains(p.seq) { // Whole has the messages of the selected date, or else of the recording.
+		return fmt.Errorf("%v: message %d: %w; want one of %v", s, p.seq, books.ErrOutside, s.Whole)
+	}
+	return nil
 }
 
 // IsSet reports whether anything was typed.
@@ -57,8 +70,8 @@ func (p Position) in(s span.Span) (instant, error) {
 		// A time of day gets its date from the recording. It sets no bounds on the next message.
 		return instant{time: s.Instant(p.time, s.Frame()), maxNext: math.MaxUint64}, nil
 	}
-	if !s.Whole.Contains(p.seq) { // Whole has the messages of the selected date, or else of the recording.
-		return instant{}, fmt.Errorf("%v: message %d: %w; want one of %v", s, p.seq, books.ErrOutside, s.Whole)
+	if err := p.CheckWithin(s); err != nil {
+		return instant{}, err
 	}
 	lastStored := s.Head - 1
 	at, err := span.TimeOf(s.View, min(p.seq, lastStored))

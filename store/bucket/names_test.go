@@ -37,7 +37,7 @@ func TestTwoNamesOfADatedSessionAreOneRecordingWithOneHold(t *testing.T) {
 	}
 
 	Check(openFor(monday).Hold(monday, store.Hold{Reason: "case", By: "me"}))
-	deletion := retention.Deletion{Ref: tuesday, Reason: "test", By: "me"}
+	deletion := retention.Deletion{Refs: []store.Ref{tuesday}, Reason: "test", By: "me"}
 	if _, err := deletion.Check(Ctx, openFor(tuesday)); err == nil {
 		t.Error("the second name can be deleted in spite of the hold")
 	}
@@ -93,7 +93,7 @@ func TestALateJoinOfANewNodeContinuesTheSessionOnlyIfItsMessagesShowThat(t *test
 			if got := len(Must(openURL(t, plainURL, Options{}).Load(store.Query{})).Infos()); got != c.recordings {
 				t.Errorf("the bucket shows %d recordings, want %d", got, c.recordings)
 			}
-			deletion := retention.Deletion{Ref: second, Reason: "test", By: "me"}
+			deletion := retention.Deletion{Refs: []store.Ref{second}, Reason: "test", By: "me"}
 			_, err := deletion.Check(Ctx, openURL(t, plainURL, Options{Names: []string{second.String()}}))
 			if isJoined := c.recordings == 1; (err != nil) != isJoined {
 				t.Errorf("the deletion of %v gives the error %v, but the hold must cover it exactly if it is joined", second, err)

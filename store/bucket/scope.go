@@ -46,7 +46,7 @@ func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 		if store.MeansTime(name) {
 			// A name such as a date selects the recordings of its period, and their neighbours before and after it.
 			near := store.Near(times, periodOf(name, c.archive.Now()))
-			isSelected = func(p *part) bool { return near[p.onNode()] || void[p.dir] }
+			isSelected = func(p *part) bool { return near[p.onNode()] || void[p.dir] || mayMean(name, p.ref) }
 		}
 		selected := slices.DeleteFunc(slices.Collect(maps.Values(parts)), func(p *part) bool { return !isSelected(p) })
 		if len(selected) == 0 {
@@ -71,8 +71,8 @@ func periodOf(name string, now time.Time) store.Times {
 	if _, word := store.SplitName(name); word == "latest" {
 		return store.Times{To: store.Forever}
 	}
-	date, err := time.Parse(time.DateOnly, store.DateIn(name))
-	if err != nil {
+	dates, _ := store.DatesIn(name, now) // The selection reports the error.
+	if len(dates) == 0 {
 		// A name such as "yesterday" means a recent trading day, and the market may have been closed since.
 		const longestClosure = 14 // days
 		return store.Times{From: moldcast.StampOf(now.AddDate(0, 0, -longestClosure)), To: store.Forever}
@@ -81,7 +81,9 @@ func periodOf(name string, now time.Time) store.Times {
 		before = (24 + 14) * time.Hour // the day before, in the zone that is furthest ahead of UTC
 		after  = (24 + 12) * time.Hour // the day itself, in the zone that is furthest behind
 	)
-	return store.Times{From: moldcast.StampOf(date.Add(-before)), To: moldcast.StampOf(date.Add(after))}
+	first, _ := time.Parse(time.DateOnly, dates[0])
+	last, _ := time.Parse(time.DateOnly, dates[len(dates)-1])
+	return store.Times{From: moldcast.StampOf(first.Add(-before)), To: moldcast.StampOf(last.Add(after))}
 }
 
 // mayMean reports whether a name may select a recording. It ignores the take, because that is known only after the parts are

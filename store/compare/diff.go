@@ -37,18 +37,24 @@ func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Rep
 		}
 	}
 	report := Report{Outcome: Unknown}
-	for i, p := range pairs {
+	for _, p := range pairs {
 		r := diffPair(ctx, p, m)
 		if err := ctx.Err(); err != nil {
 			return Report{}, err
 		}
-		report.Recordings = append(report.Recordings, r)
-		// The report gets the worst outcome of its pairs: Differs is worse than Unknown, which is worse than Same.
-		if i == 0 || r.Outcome == Differs || report.Outcome == Same {
-			report.Outcome = r.Outcome
-		}
+		report.Add(r)
 	}
 	return report, nil
+}
+
+// Add adds results. The report gets their worst outcome: Differs is worse than Unknown, which is worse than Same.
+func (report *Report) Add(results ...Result) {
+	for _, r := range results {
+		if len(report.Recordings) == 0 || r.Outcome == Differs || report.Outcome == Same {
+			report.Outcome = r.Outcome
+		}
+		report.Recordings = append(report.Recordings, r)
+	}
 }
 
 // everything is the range of all sequence numbers.

@@ -98,7 +98,7 @@ func TestAShortKeepWaitsForYoungSegmentsUntilPruneConfirmsIt(t *testing.T) {
 		for _, rules := range []retention.Rules{noLimits, keep(day), sixMinutes} {
 			Must(retention.Prune(Ctx, a, rules, false, "test"))
 			Must(g.Apply(Ctx, a))
-			Equal(t, "waiting", g.Waiting != nil, rules != sixMinutes)
+			Equal(t, "waiting", g.Waiting != nil, rules.Keep != sixMinutes.Keep)
 		}
 	})
 }

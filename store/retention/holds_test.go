@@ -101,7 +101,7 @@ func TestRetentionKeepsARecordingThatHasMissedItsHold(t *testing.T) {
 	defer a.Close()
 	AddSegment(a, Day1, 1, 11)
 	holdOnlyDate(a)
-	if _, err := (retention.Deletion{Ref: Day1, Reason: "wrong"}).Check(Ctx, a); err == nil || hasOrdinaryHold(d, Day1) {
+	if _, err := (retention.Deletion{Refs: []store.Ref{Day1}, Reason: "wrong"}).Check(Ctx, a); err == nil || hasOrdinaryHold(d, Day1) {
 		t.Errorf("the dry run has written, or its error is %v", err)
 	}
 	Equal(t, "removed", pruneAll(a), 0)

@@ -127,7 +127,7 @@ func (p *pruner) run(ctx context.Context, all store.Recordings) (failure error) 
 	segments := p.addCached(all.Cached)
 	views := all.Views
 	if p.rules.only != nil {
-		views = []*store.View{p.rules.only}
+		views = p.rules.only
 	}
 	for _, v := range views {
 		segments = append(segments, v.Segments()...)

@@ -108,7 +108,7 @@ func (r *release) chooseForDate(d span.Day) ([]placedHold, error) {
 		return p.Of == name || mayBeOfDate
 	})
 	chosen, err := r.choose(name, holds, views)
-	if errors.Is(err, store.ErrNotOnHold) && d.HasRecordings { // The command may be repeated, because its upload has failed.
+	if errors.Is(err, store.ErrNotOnHold) && (d.HasRecordings || d.IsOfRange) { // The command may be repeated, because its upload has failed.
 		return nil, nil
 	}
 	return chosen, err

@@ -47,9 +47,9 @@ type Rules struct {
 	isOffline   bool    // the prune does not ask the bucket
 
 	// Only a Deletion sets these.
-	only           *store.View  // the recording to delete; all others are kept
-	snapshotsBelow moldcast.Seq // the snapshots below this number are removed in any case
-	reason         string       // for the audit log
+	only           []*store.View // the recordings to delete; all others are kept
+	snapshotsBelow moldcast.Seq  // the snapshots below this number are removed in any case
+	reason         string        // for the audit log
 }
 
 // Limits below these delete nearly everything, so they are more often a forgotten unit than a wish.

@@ -19,6 +19,7 @@ type Request struct {
 	//	            of its channel, and the live recordings if it is live too
 	//	2026-12-23  each recording with a part of that day or of its trading hours, also a pruned or
 	//	            lost part, and those whose times a fault or a loss hides
+	//	2026-12     those of each date in a range, which may also be FIRST..LAST; see store.MeansRange
 	//	today       those of the date of Now, unless a session has that name
 	//	yesterday   those of the last day before today on which a channel has traded, which may be
 	//	            long ago. Without hours, an older session that ends before 06:00 counts for the day before.
@@ -50,7 +51,7 @@ type Request struct {
 // A Selection is what some names mean in an archive.
 type Selection struct {
 	Views []*store.View // each recording once, ready to be read
-	Days  []Day         // one for each name that is a date or "yesterday"
+	Days  []Day         // one for each date that a name means; a range has no empty dates after today
 
 	// Dates has the dates that have selected a recording, in order. A recording without an entry is selected whole.
 	Dates map[store.Ref][]string
@@ -72,6 +73,11 @@ type Selection struct {
 
 // Refs names the selected recordings, in the order of Views.
 func (s Selection) Refs() []store.Ref { return store.RefsOf(s.Views) }
+
+// RefsOn names the recordings that a date has selected.
+func (s Selection) RefsOn(date string) []store.Ref {
+	return slices.DeleteFunc(s.Refs(), func(ref store.Ref) bool { return !slices.Contains(s.Dates[ref], date) })
+}
 
 // DaysOf returns the selected days of a recording. One that is selected whole has a single zero Day.
 func (s Selection) DaysOf(i store.Info) []hours.Day {
@@ -143,7 +149,7 @@ type selector struct {
 
 	// These describe the last name that meant a time. loadNearDay needs them.
 	times  map[store.Ref]store.Times // of the recordings that the name could mean
-	period store.Times               // of its day
+	period store.Times               // of its days
 }
 
 // loadSelected sets the Views of the result.

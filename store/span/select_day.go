@@ -1,6 +1,7 @@
 package span
 
 import (
+	"cmp"
 	"path"
 	"time"
 
@@ -27,6 +28,7 @@ type Day struct {
 
 	IsChannelUnknown bool // the named channel has neither hours nor a recording on any date
 	HasRecordings    bool
+	IsOfRange        bool // a range has selected it, so it need not have a recording
 	IsOver           bool // the date has ended in the trading hours of all channels
 
 	// IsStale says that "yesterday" has skipped a weekday, and that no trading hours tell a holiday from a capture that was down.
@@ -43,6 +45,21 @@ func (day Day) Name() string { return path.Join(day.Channel, day.Date) }
 // MayLack reports whether a recording that its node has not uploaded yet may have a part of the day.
 func (day Day) MayLack(a store.Awaited) bool {
 	return a.Ref.MayBeIn(day.Channel) && max(a.Times.From, day.period.From) <= min(a.Times.To, day.period.To)
+}
+
+// addDays is addDay for some ascending dates. A range often reaches beyond today, as this month does, and those dates are left
+// out while they are empty.
+func (s *selector) addDays(day Day, dates []string) (selected []*candidate) {
+	s.period = store.Times{}
+	for _, date := range dates {
+		day.Date = date
+		ofDay := s.addDay(day)
+		selected = append(selected, ofDay...)
+		if day.IsOfRange && len(ofDay) == 0 && date > s.calendars.Today() && !s.WithEmptyDays {
+			s.result.Days = s.result.Days[:len(s.result.Days)-1]
+		}
+	}
+	return selected
 }
 
 // addDay selects and returns the recordings of a day, and adds the day to the result. It replaces "yesterday" by its date.
@@ -63,9 +80,9 @@ func (s *selector) addDay(day Day) []*candidate {
 		selected = s.addCopies(withPartOf(primary, day.Date), candidates)
 	}
 	selected = addPossibleLosses(selected, candidates, day.Date, lossUntil)
-	s.period.From, s.period.To = s.boundsOf(day.Date)
-	day.period = s.period
-	day.IsOver = s.calendars.Now.After(s.period.To.Time())
+	day.period.From, day.period.To = s.boundsOf(day.Date)
+	s.period = store.Times{From: cmp.Or(s.period.From, day.period.From), To: day.period.To}
+	day.IsOver = s.calendars.Now.After(day.period.To.Time())
 	day.IsChannelUnknown = day.Channel != "" && len(day.candidates) == 0 && len(s.calendars.Channels(day.Channel)) == 0
 	day.HasRecordings = len(selected) > 0
 	s.result.Days = append(s.result.Days, day)

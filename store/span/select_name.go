@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -17,6 +18,9 @@ import (
 func (s *selector) byName(name string) error {
 	ref, err := s.archive.Find(name)
 	if errors.Is(err, store.ErrNotFound) {
+		if misspelling := hours.Misspelling(name); misspelling != nil {
+			err = fmt.Errorf("%w: %w", store.ErrNotFound, misspelling)
+		}
 		return s.byChannel(strings.TrimSuffix(name, "/"), err)
 	}
 	if err != nil {

@@ -19,21 +19,28 @@ import (
 // how much of the audit log is compared with the files: all of it (WholeLog), or only the lines about the loaded recordings
 // (OwnLines).
 
-// byTime selects the recordings that "[CHANNEL/]WORD" means. The word is "latest", "today", "yesterday" or a date.
+// byTime selects the recordings that "[CHANNEL/]WORD" means. The word is "latest", "today", "yesterday", a date or a range.
 func (s *selector) byTime(name string) error {
 	_, findErr := s.archive.Find(name) // Loading the candidates reports any other error.
 	// A session may have the same name as the time.
 	isShadowed := findErr == nil || errors.Is(findErr, store.ErrAmbiguous)
 	channel, word := store.SplitName(name)
-	if word == "today" {
-		// A printed name must work as input. A session that is called "today" is printed without its take (@1), so it must win
-		// over the date. One that is called "latest" is always printed with its take, so there the time can win.
-		if isShadowed {
-			return s.byName(name)
-		}
-		word = s.calendars.Today()
+	// A printed name must work as input. A session that is called "latest" or "2026-12-23" is always printed with its take, so there
+	// the time can win. One that is called "today" or "2026-12" is printed without its take (@1), so it must win over the date.
+	isPrintedWithTake := word == "latest" || word == "yesterday" || word == store.DateIn(name)
+	if isShadowed && !isPrintedWithTake {
+		return s.byName(name)
 	}
-	candidates, err := s.loadCandidates(channel, word)
+	words, err := store.DatesIn(name, s.Now)
+	switch {
+	case err != nil:
+		return err
+	case word == "today":
+		words = []string{s.calendars.Today()}
+	case words == nil:
+		words = []string{word}
+	}
+	candidates, err := s.loadCandidates(channel, words)
 	if err != nil {
 		return err
 	}
@@ -45,7 +52,7 @@ func (s *selector) byTime(name string) error {
 			s.add(info.Ref())
 		}
 	} else {
-		selected = s.addDay(Day{Date: word, Channel: channel, candidates: candidates, archive: s.archive})
+		selected = s.addDays(Day{Channel: channel, IsOfRange: store.MeansRange(name), candidates: candidates, archive: s.archive}, words)
 	}
 	if err := s.loadNearDay(); err != nil {
 		return err
@@ -92,9 +99,10 @@ func latestOf(candidates []*candidate) []*candidate {
 	})
 }
 
-// loadCandidates returns at least the recordings of a channel that decide what a word means. The check WholeLog describes
-// the whole archive, and the other checks load only the recordings near the time.
-func (s *selector) loadCandidates(channel, word string) ([]*candidate, error) {
+// loadCandidates returns at least the recordings of a channel that decide what a word or some ascending dates mean. The check
+// WholeLog describes the whole archive, and the other checks load only the recordings near the time.
+func (s *selector) loadCandidates(channel string, words []string) ([]*candidate, error) {
+	word := words[0]
 	var all []store.Info
 	var err error
 	switch {
@@ -110,7 +118,8 @@ func (s *selector) loadCandidates(channel, word string) ([]*candidate, error) {
 	case word == "yesterday":
 		all, err = s.loadSinceLastTradingDay(channel)
 	default:
-		begin, end := s.boundsOf(word)
+		begin, _ := s.boundsOf(word)
+		_, end := s.boundsOf(words[len(words)-1])
 		all, err = s.loadAround(channel, begin, end)
 	}
 	return s.candidatesOf(all, channel, word), err
@@ -143,7 +152,7 @@ func (s *selector) loadNearDay() error {
 	if s.Check != store.WholeLog {
 		return nil
 	}
-	// candidatesOf has left the times of the recordings in s.times, and addDay the bounds of the day in s.period.
+	// candidatesOf has left the times of the recordings in s.times, and addDays the bounds of the days in s.period.
 	near := store.Near(s.times, s.period)
 	maps.Copy(near, s.selected)
 	_, err := s.load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return near[x.Ref()] }})

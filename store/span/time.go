@@ -1,9 +1,15 @@
 package span
 
 import (
+	"cmp"
+	"errors"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 )
 
 // TimeForms describes what ParseTime accepts.
@@ -15,34 +21,59 @@ const TimeForms = "a time, such as 09:30, 09:30:00.5, 'yesterday 09:30', '2026-1
 // The methods take the zone and the meaning of "today" from their parameter now.
 type Time struct {
 	text    string
-	instant time.Time // set for RFC 3339
+	instant time.Time // set if the text needs no zone
 	day     string    // today, yesterday, YYYY-MM-DD, or empty for a time of day
 	clock   time.Time // only the time of day counts
 }
 
-// ParseTime reads RFC 3339, a day, a time of day, or a day and a time of day.
-func ParseTime(s string) (Time, bool) {
-	t := Time{text: s}
-	if instant, err := time.Parse(time.RFC3339Nano, s); err == nil {
-		t.instant = instant
-		return t, fitsStamp(instant)
+// ErrTime refuses a text that is no time.
+var ErrTime = errors.New("want " + TimeForms)
+
+// nanosPattern matches the nanoseconds since 1970 of the years 2001 to 2065. No sequence number comes near them.
+var nanosPattern = regexp.MustCompile(`^[12]\d{18}$`)
+
+// ParseTime reads a day, a time of day, or both. With a date, the time may have an offset from UTC, as in RFC 3339. It also reads
+// nanoseconds since 1970. The error is ErrTime, unless it shows the right spelling of a date.
+func ParseTime(s string) (Time, error) {
+	if t, ok := parseTime(s); ok {
+		return t, nil
+	}
+	misspelling := hours.Misspelling(s)
+	return Time{}, cmp.Or(misspelling, ErrTime)
+}
+
+func parseTime(s string) (t Time, ok bool) {
+	t.text = s
+	if nanosPattern.MatchString(s) {
+		nanos, _ := strconv.ParseInt(s, 10, 64) // It fits.
+		t.instant = time.Unix(0, nanos).UTC()
+		return t, true
 	}
 	// A "T" may separate the day from the time of day, as in RFC 3339.
 	day, clock, hasClock := strings.Cut(strings.Replace(s, "T", " ", 1), " ")
-	date, err := time.Parse(time.DateOnly, day)
-	isDate := err == nil && fitsStamp(date)
-	if isDate || day == "today" || day == "yesterday" {
-		t.day = day
-		if !hasClock {
-			return t, true
+	switch date, isDate := hours.ParseDate(day); {
+	case isDate:
+		t.day = date
+		if midnight, _ := time.Parse(time.DateOnly, date); !fitsStamp(midnight) {
+			return t, false
 		}
-	} else {
+	case day == "today" || day == "yesterday":
+		t.day = day
+	default:
 		clock = s
+	}
+	if t.day != "" && !hasClock {
+		return t, true
 	}
 	for _, layout := range []string{"15:04", time.TimeOnly} { // Go accepts a fraction after the seconds.
 		if parsed, err := time.Parse(layout, clock); err == nil {
 			t.clock = parsed
 			return t, true
+		}
+		for _, offset := range []string{"Z07:00", "Z0700", "Z07"} { // as pandas, `date` and DuckDB print it
+			if instant, err := time.Parse(time.DateOnly+layout+offset, t.day+clock); err == nil {
+				return Time{text: s, instant: instant}, true
+			}
 		}
 	}
 	return t, false

@@ -48,7 +48,8 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		{"a date", "2026-12-23", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T05:00:00Z"},
 		{"RFC 3339 ignores the zone", "2026-12-23T09:30:00+01:00", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T08:30:00Z"},
 	} {
-		typed, ok := ParseTime(c.typed)
+		typed, err := ParseTime(c.typed)
+		ok := err == nil
 		resolve := typed.From
 		if strings.HasPrefix(c.name, "end") {
 			resolve = typed.until
@@ -63,7 +64,7 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		t.Errorf("02:30 in Berlin is %v", got)
 	}
 	for _, wrong := range []string{"", "noon", "25:00", "9", "yesterday noon", "09:30 yesterday", "2026-13-01", "9999-01-01", "0001-01-01T00:00:00Z"} {
-		if _, ok := ParseTime(wrong); ok {
+		if _, err := ParseTime(wrong); err == nil {
 			t.Errorf("%q is accepted", wrong)
 		}
 	}

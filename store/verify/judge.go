@@ -140,21 +140,12 @@ func newPlan(a *store.Archive, q Request) (*plan, error) {
 // verdict reports that.
 func (p *plan) addName(name string) error {
 	s, err := span.Select(p.archive, span.Request{Names: []string{name}, Now: p.Now, WithCopies: !p.NeedsProof && p.Period == nil})
-	var subjects []*subject
-	if len(s.Days) > 0 {
-		day := s.Days[0]
-		day.HasRecordings = day.HasRecordings || p.OnlyHours // A signed statement must not miss a day before the first capture.
-		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs())
+	subjects := make([][]*subject, len(s.Days))
+	plant := newPlant(s.Calendars, s.All)
+	for i, day := range s.Days {
+		subjects[i] = p.subjectsOf(name, day, plant, s.RefsOn(day.Date))
 	}
-	if p.IsWanted != nil {
-		subjects = slices.DeleteFunc(subjects, func(s *subject) bool { return !p.IsWanted(name, &s.day) })
-	}
-	if p.Period != nil { // addPeriods makes the subjects. Of the date's subjects, only those without a recording are needed.
-		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
-		p.unrecorded = append(p.unrecorded, slices.DeleteFunc(subjects, mayBeRecorded)...)
-		subjects = nil
-	}
-	hasHours := slices.ContainsFunc(subjects, (*subject).hasHours)
+	hasHours := slices.ContainsFunc(slices.Concat(subjects...), (*subject).hasHours)
 	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // That is a result, and no error.
 	if err != nil && !isAbsent {
 		return err
@@ -165,10 +156,28 @@ func (p *plan) addName(name string) error {
 	p.addSelection(s)
 	if len(s.Days) == 0 {
 		p.whole = append(p.whole, s.Refs()...)
-		return nil
 	}
-	p.leftOut = append(p.leftOut, leftOutOn(s.Days[0], s)...)
-	p.addDate(s.Days[0].Absence(), subjects)
+	for i, day := range s.Days {
+		p.leftOut = append(p.leftOut, leftOutOn(day, s)...)
+		p.addDate(day.Absence(), subjects[i])
+	}
+	return nil
+}
+
+// subjectsOf returns the wanted subjects of one date of a name.
+func (p *plan) subjectsOf(name string, day span.Day, plant *plant, selected []store.Ref) []*subject {
+	// A signed statement must not miss a day before the first capture.
+	day.HasRecordings = day.HasRecordings || p.OnlyHours
+	subjects := plant.subjectsOf(day, selected)
+	if p.IsWanted != nil {
+		subjects = slices.DeleteFunc(subjects, func(s *subject) bool { return !p.IsWanted(name, &s.day) })
+	}
+	if p.Period == nil {
+		return subjects
+	}
+	// addPeriods makes the subjects. Of the date's subjects, only those without a recording are needed.
+	mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
+	p.unrecorded = append(p.unrecorded, slices.DeleteFunc(subjects, mayBeRecorded)...)
 	return nil
 }
 

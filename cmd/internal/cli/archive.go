@@ -189,6 +189,7 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 // thinks. It also names each argument that was read as a time, although a session has that name too, and says what
 // the typed times are at the venues.
 func (e *env) noteSelected(names []string, selection span.Selection) {
+	e.dates = rangeDatesOf(selection)
 	e.noteZonesOfSelection(selection)
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	for _, ref := range selection.Refs() {
@@ -212,7 +213,7 @@ func (e *env) noteSelected(names []string, selection span.Selection) {
 // noteAbsence names what the verdicts on the recordings of a day do not cover: channels without a recording, and holes at
 // the end of earlier recordings.
 func (e *env) noteAbsence(absent span.Absence) {
-	if len(absent.Channels) > 0 {
+	if len(absent.Channels) > 0 && len(e.dates) == 0 { // The report on a range has a row for such a date.
 		e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Date, term.Some(absent.Channels))
 	}
 	printEach(e.stderr, "note: %v ends with a hole that may reach into "+absent.Date+"; verify it by its name", absent.Losses)

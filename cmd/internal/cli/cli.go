@@ -106,6 +106,8 @@ type env struct {
 	log      *slog.Logger
 	flushLog func()
 
+	dates rangeDates // of the last selection of recordings
+
 	results []any // the JSON list that collectResults builds, or nil
 
 	checksLogs bool // makes a bucket read its audit logs past the cache, which would hide their damage

@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store/span"
 )
 
@@ -23,10 +24,10 @@ import (
 // the sender has restarted. Each take is a recording of its own, and a span is the selected part of one recording.
 type bookCommand struct {
 	*env
-	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol or CME security id. Default: the best prices of all symbols."`
-	At     span.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
-	Clock  string    `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
-	Depth  int       `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
+	Symbol string          `name:"symbol" arg:"NAME" help:"Show the book of this symbol or CME security id. Default: the best prices of all symbols."`
+	At     moment.Position `name:"at" help:"Include all messages up to this time, such as 09:31:05.123, or number. Default: the end."`
+	Clock  string          `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
+	Depth  int             `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
 }
 
 func newBookCommand(e *env) command {
@@ -66,7 +67,7 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 
 		// If the time lies within a later take, the sender has restarted before it. The books of the earlier takes are void then,
 		// so they must not answer even if this take lacks the symbol.
-		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOutOfRange(err)
+		followsReset := c.At.Typed().IsSet() && s.View.Ref().Take > 1 && !isOutOfRange(err)
 		isAnswered[key] = err == nil || followsReset
 		looks = append(found, looks...)
 		return err
@@ -94,15 +95,22 @@ func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool)
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}
+	if err := c.At.CheckWithin(s); err != nil {
+		return nil, err
+	}
 	clock := books.Clock(c.Clock)
 	c.noteUntimed(s.View, clock)
 	err = c.withBooks(s.View, "read", func(rec *books.Recording) (err error) {
 		rec.Clock = clock
+		symbol := strings.ToUpper(c.Symbol) // The venues send only upper case.
+		if seq := c.At.Seq(); seq != 0 {
+			looks, err = rec.After(ctx, symbol, seq, c.Depth)
+			return err
+		}
 		at, err := c.selectTime(ctx, s, rec)
 		if err != nil {
 			return err
 		}
-		symbol := strings.ToUpper(c.Symbol) // The venues send only upper case.
 		if symbol == "" {
 			looks, err = rec.Overview(ctx, at)
 		} else {
@@ -110,7 +118,7 @@ func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool)
 			looks[0], err = rec.At(ctx, symbol, at, c.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			otherClockHint := RangeFlags{FromTime: c.At}.clockHint(s.View, byChoice[clock])
+			otherClockHint := RangeFlags{FromTime: c.At.Typed()}.clockHint(s.View, byChoice[clock])
 			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), otherClockHint)
 		} else if errors.Is(err, books.ErrNoSymbol) && suggests {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
@@ -135,7 +143,7 @@ func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Re
 		return rec.EndOf(s), nil
 	}
 	v := s.View
-	at := max(1, moldcast.StampOf(s.Instant(c.At, rec.FrameOf(s)))) // 0 would mean the end.
+	at := max(1, moldcast.StampOf(s.Instant(c.At.Typed(), rec.FrameOf(s)))) // 0 would mean the end.
 	if rec.Clock == books.Venue {
 		return at, nil
 	}

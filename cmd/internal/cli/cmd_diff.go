@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -25,37 +25,59 @@ import (
 // names in both archives ("here" and "there") and prints the report; package compare pairs the recordings and compares
 // them. If the other site has another name for the recording, the user gives that as the argument OTHER.
 
+type diffCommand struct {
+	*env
+	With string `name:"with" arg:"ARCHIVE" help:"The archive of the other site: a directory, or s3://BUCKET/PREFIX[/NODE]."`
+
+	theirFiles readFiles // what was read if OTHER is a capture file
+}
+
 func newDiffCommand(e *env) command {
-	var f struct {
-		With string `name:"with" arg:"ARCHIVE" help:"The archive of the other site: a directory, or s3://BUCKET/PREFIX[/NODE]."`
-	}
+	c := &diffCommand{env: e}
 	return command{
-		use:   "diff RECORDING [OTHER] --with ARCHIVE",
-		short: "Compare a recording or a day with that of another site.",
+		use:   "diff RECORDING [OTHER]",
+		short: "Compare a recording or a day with that of another site, or two capture files.",
 		long: `It names the ranges that only one side has, the messages that differ, and the side that received them earlier.
-OTHER is the name at the other site, if that differs. A date compares only that day.
+OTHER is a capture file, or the name in the archive of --with, if that differs.
+A date compares only that day, and a range of dates gives one row for each.
 The exit code is 0 only if both sides hold the same messages. They may still lack the same ones.`,
-		example: "moldtape diff yesterday --with /mnt/chicago/moldtape\nmoldtape diff itch/DAY1 nasdaq/DAY1@2 --with s3://tape/chicago",
+		example: "moldtape diff yesterday --with /mnt/chicago/moldtape\nmoldtape diff a.pcap b.pcap",
 		groups:  []string{"Flags: with allow-holes", fileGroup},
-		flags:   &f,
-		run: func(ctx context.Context, args []string) error {
-			// A bucket lists only the needed names. The other site may store the same session in another channel, so path.Base
-			// removes the CHANNEL/ from each name.
-			ours := sourceNames{names: args[:1], needed: []string{path.Base(args[0])}}
-			return e.withSource(ctx, ours, func(here *store.Archive, names []string) error {
-				var theirs []string
-				for _, name := range slices.Concat(names, args[1:]) {
-					theirs = append(theirs, path.Base(name))
-				}
-				there, err := bucket.Open(f.With, e.readOptions(theirs))
-				if err != nil {
-					return errOtherArchive("--with", f.With, err)
-				}
-				defer there.Close()
-				return runDiff(ctx, e, site{Archive: here, names: names}, site{Archive: there, names: args[1:]})
-			})
-		},
+		flags:   c,
+		run:     c.run,
 	}
+}
+
+func (c *diffCommand) run(ctx context.Context, args []string) error {
+	_, _, isOtherFile := importer.CutFile(args[len(args)-1])
+	isOtherFile = isOtherFile && len(args) == 2
+	if isOtherFile == (c.With != "") {
+		return usagef("want either --with ARCHIVE, or a capture file as OTHER")
+	}
+	// A bucket lists only the needed names. The other site may store the same session in another channel, so they get no CHANNEL/.
+	ours := sourceNames{names: args[:1], needed: []string{wordOf(args[0])}}
+	if isOtherFile {
+		return c.withSource(ctx, sourceNames{names: args[1:]}, func(there *store.Archive, theirs []string) error {
+			c.theirFiles = c.files
+			c.files = readFiles{}
+			defer func() { c.files = c.theirFiles }() // withSource judges the faults of its own files.
+			return c.withSource(ctx, ours, func(here *store.Archive, names []string) error {
+				return c.diff(ctx, site{Archive: here, names: names}, site{Archive: there, names: theirs})
+			})
+		})
+	}
+	return c.withSource(ctx, ours, func(here *store.Archive, names []string) error {
+		var theirs []string
+		for _, name := range slices.Concat(names, args[1:]) {
+			theirs = append(theirs, wordOf(name))
+		}
+		there, err := bucket.Open(c.With, c.readOptions(theirs))
+		if err != nil {
+			return errOtherArchive("--with", c.With, err)
+		}
+		defer there.Close()
+		return c.diff(ctx, site{Archive: here, names: names}, site{Archive: there, names: args[1:]})
+	})
 }
 
 // A site is an archive with the names that the user has given for it.
@@ -72,41 +94,56 @@ type diffReport struct {
 	DaysThere []*verify.Day `json:"days_there,omitempty"`
 }
 
-func runDiff(ctx context.Context, e *env, here, there site) error {
-	pairs, err := selectPairs(ctx, e, here, there)
-	if errors.Is(err, compare.ErrItself) {
-		return usagef("--with %s: %v; want another archive, or another name as OTHER", there.Dir(), err)
-	} else if err != nil {
-		return err
+// diff compares the sites, and prints the report.
+func (c *diffCommand) diff(ctx context.Context, here, there site) error {
+	compareAndPrint := c.diffNames
+	if len(here.names) == 1 && store.MeansRange(here.names[0]) {
+		compareAndPrint = c.diffRange
 	}
-	update, end := e.progress("diff")
-	var report diffReport
+	outcome, err := compareAndPrint(ctx, here, there)
+	if err == nil && outcome != compare.Same {
+		return errReported // The report has the reason, so only the exit code is left to set.
+	}
+	return err
+}
+
+func (c *diffCommand) diffNames(ctx context.Context, here, there site) (compare.Outcome, error) {
+	report, err := c.compare(ctx, here, there)
+	if err != nil {
+		return "", err
+	}
+	ourFiles, theirFiles := strings.Join(c.files.names, " "), strings.Join(c.theirFiles.names, " ")
+	ourDir, theirDir := here.Dir(), there.Dir()
+	_ = c.printResult(report, func(w io.Writer) { report.print(w, c.zone, cmp.Or(ourFiles, ourDir), cmp.Or(theirFiles, theirDir)) }) // Main reports a failed write.
+	return report.Outcome, nil
+}
+
+// compare fails with store.ErrNotFound if neither site has the name.
+func (c *diffCommand) compare(ctx context.Context, here, there site) (report diffReport, err error) {
+	pairs, err := selectPairs(ctx, c.env, here, there)
+	if errors.Is(err, compare.ErrItself) {
+		return report, usagef("--with %s: %v; want another archive, or another name as OTHER", there.Dir(), err)
+	} else if err != nil {
+		return report, err
+	}
+	update, end := c.progress("diff")
 	report.Report, err = compare.Diff(ctx, pairs, update)
 	end()
 	if err != nil {
-		return err
+		return report, err
 	}
-	report.DaysHere, err = verify.Days(ctx, here.Archive, e.zone.Now(), here.names)
+	report.DaysHere, err = verify.Days(ctx, here.Archive, c.zone.Now(), here.names)
 	if err != nil {
-		return err
+		return report, err
 	}
-	e.files.limitDays(report.DaysHere)
+	c.files.limitDays(report.DaysHere)
 	for _, r := range report.Recordings {
-		if r.Here != nil {
-			r.Here.Verdict = e.files.limit(r.Here.Verdict)
-		}
+		c.files.limitSummary(r.Here)
+		c.theirFiles.limitSummary(r.There)
 	}
 	nameThere := slices.Concat(there.names, here.names)[:1] // OTHER if it is given, and else the first name of this site.
-	report.DaysThere, err = verify.Days(ctx, there.Archive, e.zone.Now(), nameThere)
-	if err != nil {
-		return err
-	}
-	files, dir := strings.Join(e.files.names, " "), here.Dir()
-	_ = e.printResult(report, func(w io.Writer) { report.print(w, e.zone, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
-	if report.Outcome != compare.Same {
-		return errReported // The report has the reason, so only the exit code is left to set.
-	}
-	return nil
+	report.DaysThere, err = verify.Days(ctx, there.Archive, c.zone.Now(), nameThere)
+	return report, err
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.

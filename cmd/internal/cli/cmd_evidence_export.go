@@ -77,14 +77,18 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	exported.CompareHours(judged.Days, e.zone.Now())                                                          // This adds to exported.Notes and exported.Problems.
-	_ = e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }) // Main reports a failed write.
+	exported.CompareHours(judged.Days, e.zone.Now())                                           // This adds to exported.Notes and exported.Problems.
+	_ = e.printResult(exported, func(w io.Writer) { e.printExported(w, exported, selection) }) // Main reports a failed write.
 	return e.reportProblems(ctx, exported.Notes, exported.Problems)
 }
 
-func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDay bool) {
+func (e *env) printExported(w io.Writer, x *evidence.Exported, selection span.Selection) {
 	printStated(w, x.Recordings, "message")
-	printDays(w, zone, x.Report)
+	if len(x.Report) > 0 { // Statements judge only the dates that have trading hours.
+		e.dates.printDays(w, e.zone, x.Report)
+	} else {
+		e.dates.print(w, "RECORDINGS", func(date string) []any { return []any{len(selection.RefsOn(date))} })
+	}
 	root := "none" // the root certificate of the timestamp authority, as an argument of check.sh
 	if x.IsStamped {
 		root = "TSA-ROOT.pem"
@@ -95,7 +99,7 @@ func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDa
 	}
 	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
 	term.Fprintln(w, "   ", strings.Join(words, " "))
-	if hasWholeDay {
+	if slices.ContainsFunc(selection.Days, func(d span.Day) bool { return d.Channel == "" }) {
 		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
 	}
 }

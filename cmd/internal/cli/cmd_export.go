@@ -51,12 +51,16 @@ type exportCommand struct {
 	omissions         omissions   // the spans that are skipped, because they lack the selected time or symbol
 	degraded          degradation // the rows that come from books that may be wrong
 	written           []store.Ref
-	unknown           []string // the names of --symbol that no table so far has had
-	total             uint64   // messages or rows
+	unknown           []string         // the names of --symbol that no table so far has had
+	total             uint64           // messages or rows
+	onDate            map[string]tally // what was written of each date
 }
 
+// A tally counts the written parts of recordings, and their messages or rows.
+type tally struct{ parts, count uint64 }
+
 func newExportCommand(e *env) command {
-	c := &exportCommand{env: e}
+	c := &exportCommand{env: e, onDate: map[string]tally{}}
 	return command{
 		use:   "export RECORDING... -o FILE",
 		short: "Write recordings, or a part of them, to a file or a folder.",
@@ -199,7 +203,7 @@ func (o *output) String() string { return o.spans[0].String() }
 // export writes the spans, and then prints the notes that concern all of them.
 func (c *exportCommand) export(ctx context.Context, names []string, spans []span.Span) (err error) {
 	c.hasOneRecording = len(spans) == 1
-	c.hasManyRecordings = len(spans) > fewRecordings
+	c.hasManyRecordings = len(spans) > fewRecordings || len(c.dates) > 0
 	write, unit := c.writePackets, "message"
 	if c.What != "" {
 		write, unit = c.writeTable, "row"
@@ -222,6 +226,9 @@ func (c *exportCommand) export(ctx context.Context, names []string, spans []span
 		c.notef("no message has named %s", term.Some(c.unknown))
 	}
 	if c.hasManyRecordings && len(c.written) > 0 {
+		c.dates.print(c.stderr, "RECORDINGS\t"+strings.ToUpper(unit)+"S", func(date string) []any {
+			return []any{c.onDate[date].parts, term.Comma(c.onDate[date].count)}
+		})
 		c.notef("%s: %s of %s, %s; --json lists each", c.Output, term.Count(c.total, unit), term.Count(len(slices.Compact(c.written)), "recording"), c.format)
 	}
 	return err
@@ -286,13 +293,14 @@ func (c *exportCommand) writePackets(ctx context.Context, o *output) (err error)
 	endList := c.collectResults(len(o.spans) > 1) // With --json, several reports form one list.
 	defer endList()
 	for i, r := range reports {
-		_ = c.printResult(r, func(io.Writer) { c.noteExported(spans[i].View.Ref(), r) }) // Main reports a failed write.
+		_ = c.printResult(r, func(io.Writer) { c.noteExported(spans[i], r) }) // Main reports a failed write.
 	}
 	return nil
 }
 
 // noteExported writes to stderr, because stdout may carry the messages.
-func (c *exportCommand) noteExported(ref store.Ref, r *export.Report) {
+func (c *exportCommand) noteExported(s span.Span, r *export.Report) {
+	ref := s.View.Ref()
 	for _, h := range r.HoleList {
 		c.notef("%v: %v is left out", ref, h)
 	}
@@ -300,14 +308,16 @@ func (c *exportCommand) noteExported(ref store.Ref, r *export.Report) {
 		c.remarkf("%v: %s left out; only pcap and pcapng without --as can hold such packets", ref, term.Count(n, "unsequenced packet"))
 	}
 	text := fmt.Sprintf("%v  %s in %s, %s", storedSpan(r.FirstSeq, r.NextSeq), term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
-	c.noteWritten(ref, r.Messages, text)
+	c.noteWritten(s, r.Messages, text)
 	if r.Group.IsValid() && !c.hasManyRecordings {
 		c.notef("%v  is addressed to %v", ref, r.Group)
 	}
 }
 
 // noteWritten gives a recording its line, or adds it to the summary.
-func (c *exportCommand) noteWritten(ref store.Ref, count uint64, text string) {
+func (c *exportCommand) noteWritten(s span.Span, count uint64, text string) {
+	ref, before := s.View.Ref(), c.onDate[s.Day.Date]
+	c.onDate[s.Day.Date] = tally{before.parts + 1, before.count + count}
 	c.written = append(c.written, ref)
 	c.total += count
 	if !c.hasManyRecordings {

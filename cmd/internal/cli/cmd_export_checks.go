@@ -50,9 +50,11 @@ func (c *exportCommand) checkDays(ctx context.Context, names []string, spans []s
 	}
 	days, err := verify.Days(ctx, spans[0].View.Archive(), c.zone.Now(), names)
 	for _, d := range days {
-		isUnproved := slices.ContainsFunc(spans, func(s span.Span) bool {
-			return s.Day.Date == d.Date && d.MayLack(s.From, s.To)
-		})
+		ofDate := slices.DeleteFunc(slices.Clone(spans), func(s span.Span) bool { return s.Day.Date != d.Date })
+		if len(ofDate) == 0 { // No channel has a recording on this date of a range, so all of it counts.
+			ofDate = []span.Span{{}}
+		}
+		isUnproved := slices.ContainsFunc(ofDate, func(s span.Span) bool { return d.MayLack(s.From, s.To) })
 		if isUnproved && !c.AllowHoles {
 			return fmt.Errorf("%s; `moldtape repair` may fill that, and --allow-holes writes what there is", explain.DayLine(d, c.zone.Location))
 		}

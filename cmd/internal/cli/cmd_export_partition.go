@@ -23,7 +23,7 @@ import (
 // checkPartition finds the wrong usage that needs no recording to be seen.
 func (c *exportCommand) checkPartition(names []string) error {
 	const folderIfUnclear = true
-	isNoDate := func(name string) bool { return !store.MeansDate(filepath.Base(name)) } // after any FILE/ and CHANNEL/
+	isNoDate := func(name string) bool { return !store.MeansDate(wordOf(name)) }
 	isFolder := c.isFolder(folderIfUnclear)
 	folder := c.Output
 	if !isFolder {

@@ -54,7 +54,7 @@ type writtenTable struct {
 
 func (c *exportCommand) printTables(t *writtenTable) {
 	for i, p := range t.parts {
-		c.printTable(p, t.spans[i].View)
+		c.printTable(p, t.spans[i])
 	}
 }
 
@@ -163,7 +163,7 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 }
 
 // printTable reports on one part of a table that has been written.
-func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
+func (c *exportCommand) printTable(p *export.TablePart, s span.Span) {
 	r, clock := p.Report, byArrival
 	if p.Books != nil {
 		c.noteBooks(p.Books)
@@ -177,12 +177,12 @@ func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 	warnTable(c.env, r)
 	c.degraded.add(r)
 	if isEmpty {
-		c.noteEmpty(c.RangeFlags, v, clock)
+		c.noteEmpty(c.RangeFlags, s.View, clock)
 	}
 	// A symbol stays unknown only if this part lacks it too.
 	c.unknown = slices.DeleteFunc(c.unknown, func(symbol string) bool { return !slices.Contains(r.Unknown, symbol) })
 	_ = c.printResult(r, func(io.Writer) { // Main reports a failed write.
-		c.noteWritten(v.Ref(), r.Rows, fmt.Sprintf("%s  %s, %s, by %s", r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase()))
+		c.noteWritten(s, r.Rows, fmt.Sprintf("%s  %s, %s, by %s", r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase()))
 	})
 }
 

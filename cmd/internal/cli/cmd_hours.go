@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/calendar"
 )
@@ -39,13 +41,19 @@ CHANNEL/DATE corrects only that channel.`,
 func (c *hoursCommand) run(ctx context.Context, names []string) error {
 	var corrections []calendar.Correction
 	for _, name := range names {
-		channel, date := store.SplitName(name)
-		isDate := store.DateIn(name) != ""
+		channel, _ := store.SplitName(name)
+		dates, err := store.DatesIn(name, c.zone.Now())
+		misspelling := hours.Misspelling(name)
+		if err := cmp.Or(err, misspelling); err != nil {
+			return usagef("%v", err)
+		}
 		endsAllChannels := c.End && channel == ""
-		if !isDate || endsAllChannels {
+		if len(dates) == 0 || endsAllChannels {
 			return usagef("%s: want CHANNEL/DATE, such as itch/2026-12-23; without --end, DATE means all channels", name)
 		}
-		corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: string(c.Reason), By: who()})
+		for _, date := range dates {
+			corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: string(c.Reason), By: who()})
+		}
 	}
 	return c.withArchive(func(a *store.Archive) error {
 		// The new hours are those of the flags or of --config, with which the archive was opened.

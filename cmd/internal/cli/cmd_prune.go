@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,7 +16,7 @@ import (
 )
 
 // pruneCommand deletes data in one of two ways. With a limit of age, size or date, prune removes the oldest segments, which are
-// the compressed files of the recordings. With a name and a reason, delete removes one whole recording. Package retention does
+// the compressed files of the recordings. With a name and a reason, delete removes whole recordings. Package retention does
 // the work, and keeps what is on legal hold.
 type pruneCommand struct {
 	*env
@@ -24,7 +25,9 @@ type pruneCommand struct {
 	Before   span.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	Reason   reasonText     `name:"reason" arg:"TEXT" help:"Why RECORDING is deleted, for the audit log."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
-	Yes      bool           `name:"yes" help:"Confirm a --keep under a day, a --max-bytes under 1GB, or a --before in the future."`
+	Yes      bool           `name:"yes" help:"Confirm a range of dates, a --keep under a day, a --max-bytes under 1GB, or a future --before."`
+
+	selection span.Selection // what RECORDING means
 }
 
 func newPruneCommand(e *env) command {
@@ -32,11 +35,12 @@ func newPruneCommand(e *env) command {
 	return command{
 		use:    "prune [RECORDING]",
 		writes: true,
-		short:  "Delete the oldest segments by age, size or date, or one whole recording.",
+		short:  "Delete the oldest segments by age, size or date, or whole recordings.",
 		long: `Recordings on hold and locked segments are kept. Each deletion is written to the audit log.
 --keep ignores a pause of more than 7 days between two seals, so a wrong clock deletes nothing.
 For an archive that is rarely written, use --before.
-A deleted RECORDING counts for no verdict. Its next import begins a new take.`,
+A deleted RECORDING counts for no verdict. Its next import begins a new take.
+A range of dates, such as itch/2026-07, deletes all their recordings, or none if one must be kept.`,
 		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune itch/000007525B --reason 'wrong file'",
 		groups:  []string{"What to delete: keep max-bytes before reason dry-run yes"},
 		flags:   c,
@@ -58,34 +62,16 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 	return c.delete(ctx, args[0])
 }
 
-// checkWithinDate refuses to delete a recording that was named by a date, if it also has messages of other dates. Both the
-// trading hours and the zone of --tz must put all of it on that date.
-func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
-	// The name is resolved again to learn which date it means. That needs no audit log, so FilesOnly skips it.
-	s, err := span.Select(v.Archive(), span.Request{Names: []string{name}, Now: c.zone.Now(), Check: store.FilesOnly})
-	if err != nil || len(s.Days) == 0 { // Without Days, the name is no date.
-		return err
-	}
-	byHours := s.Calendars
-	inZone := store.Calendars{Now: c.zone.Now()} // Without hours, a date runs from midnight to midnight.
-	if date := s.Days[0].Date; byHours.OnlyDateOf(v.Info()) != date || inZone.OnlyDateOf(v.Info()) != date {
-		return fmt.Errorf("%v may have a part of another day than %s; to delete all of it, give its name", v.Ref(), date)
-	}
-	return nil
-}
-
-// delete removes the one recording that name means, in three steps: it checks that the recording may be deleted, marks it
-// as deleted, and removes its files.
+// delete removes the one recording that name means, or those of a range of dates, in three steps: it checks that they may be
+// deleted, marks them as deleted, and removes their files.
 func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	d := retention.Deletion{Reason: string(c.Reason), By: who()}
-	var v *store.View
-	err := c.withRecording(name, func(found *store.View) error {
-		v = found
-		d.Ref = v.Ref()
-		if err := c.checkWithinDate(v, name); err != nil {
+	err := c.withNamed([]string{name}, func(a *store.Archive) error {
+		if err := c.selectRecordings(a, name); err != nil {
 			return err
 		}
-		report, err := d.Check(ctx, v.Archive())
+		d.Refs = c.selection.Refs()
+		report, err := d.Check(ctx, a)
 		if c.DryRun {
 			return c.print(report, err)
 		}
@@ -94,10 +80,23 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	if err != nil || c.DryRun {
 		return err
 	}
-	if err := c.mark(ctx, d, v); err != nil {
-		return err
+	if len(c.dates) > 0 && !c.Yes {
+		return usagef("%s has %s, and nothing is deleted yet; list them with --dry-run, or confirm with --yes", name, term.Count(len(d.Refs), "recording"))
 	}
-	return c.withNamed([]string{d.Ref.Exact()}, func(a *store.Archive) error {
+	var names []string
+	for _, ref := range d.Refs {
+		names = append(names, ref.Exact())
+	}
+	together := len(d.Refs)
+	if c.cfg.InBucket() { // Each recording of a bucket needs its own temporary archive.
+		together = 1
+	}
+	for views := range slices.Chunk(c.selection.Views, together) {
+		if err := c.mark(ctx, views); err != nil {
+			return err
+		}
+	}
+	return c.withNamed(names, func(a *store.Archive) error {
 		if a.Uploads() {
 			defer c.notef("The bucket keeps its copy. To delete that too, %s.", holdAdvice)
 		}
@@ -105,16 +104,36 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	})
 }
 
-// mark records in the archive that a recording is deleted. It also seals the journals that a killed process has left,
+// selectRecordings sets c.selection. A range means all that its dates have, as for a hold.
+func (c *pruneCommand) selectRecordings(a *store.Archive, name string) (err error) {
+	isRange := store.MeansRange(name)
+	c.selection, err = c.findRecordings(a, span.Request{Names: []string{name}, Check: store.OwnLines, WithCopies: isRange, WithVoid: isRange})
+	s := &c.selection
+	if err != nil {
+		return err
+	}
+	if len(c.dates) == 0 && len(s.Views) > 1 {
+		return store.Ambiguous(name, s.Refs())
+	}
+	if len(c.dates) > 0 {
+		s.Views = slices.DeleteFunc(s.Views, func(v *store.View) bool { return v.Activity().Deleted })
+	}
+	if len(s.Views) == 0 {
+		return fmt.Errorf("%s: all its recordings are deleted already", name)
+	}
+	return retention.CheckWithinDates(*s)
+}
+
+// mark records in the archive that some recordings are deleted. It also seals the journals that a killed process has left,
 // because only segments can be deleted.
-func (c *pruneCommand) mark(ctx context.Context, d retention.Deletion, v *store.View) error {
-	a, remove, err := c.openRepair(v) // For a bucket, this is a temporary archive that is uploaded below.
+func (c *pruneCommand) mark(ctx context.Context, views []*store.View) error {
+	a, remove, err := c.openRepair(views[0]) // For a bucket, this is a temporary archive that is uploaded below.
 	if err != nil {
 		return err
 	}
 	defer remove()
 	defer a.Close() // The seal has made everything durable.
-	if err := d.Mark(a); err != nil {
+	if err := (retention.Deletion{Refs: store.RefsOf(views)}).Mark(a); err != nil {
 		return err
 	}
 	if err := c.seal(ctx, a); err != nil {
@@ -147,7 +166,8 @@ func (c *pruneCommand) print(report retention.Report, err error) error {
 	wasRefused := err != nil && len(report.Items)+len(report.Snapshots) == 0 // Only the error says why nothing was deleted.
 	_ = c.printResult(report, func(w io.Writer) {                            // Main reports a failed write.
 		if !wasRefused {
-			printPrune(c.env, w, report)
+			c.printFiles(w, report)
+			printPrune(c.env, report)
 		}
 	})
 	if report.ClockSteps > 0 && c.Keep != nil {
@@ -157,14 +177,35 @@ func (c *pruneCommand) print(report retention.Report, err error) error {
 	return err
 }
 
-func printPrune(e *env, w io.Writer, r retention.Report) {
-	if items := slices.Concat(r.Items, r.Snapshots); len(items) > 0 {
-		t := term.NewTable(w, "RECORDING", "FILE", "FIRST", "LAST", "SIZE", e.zone.Title("SEALED"), "REASON")
+// printFiles lists the files of a report. For a range, it adds up those of each date. A recording counts for its first one.
+func (c *pruneCommand) printFiles(w io.Writer, r retention.Report) {
+	items := slices.Concat(r.Items, r.Snapshots)
+	c.dates.print(w, "RECORDINGS\tMESSAGES\tSIZE", func(date string) []any {
+		var names []string
+		for _, ref := range c.selection.RefsOn(date) {
+			if c.selection.Dates[ref][0] == date {
+				names = append(names, ref.String())
+			}
+		}
+		var messages, size uint64
 		for _, i := range items {
-			t.Row(i.Session, i.Segment, i.FirstSeq, i.LastSeq, term.Bytes(i.Bytes), e.zone.Time(&i.Sealed), i.Reason)
+			if slices.Contains(names, i.Session) {
+				messages += i.Messages
+				size += i.Bytes
+			}
+		}
+		return []any{cmp.Or(term.Some(names), "-"), term.Comma(messages), term.Bytes(size)}
+	})
+	if len(items) > 0 && len(c.dates) == 0 {
+		t := term.NewTable(w, "RECORDING", "FILE", "FIRST", "LAST", "SIZE", c.zone.Title("SEALED"), "REASON")
+		for _, i := range items {
+			t.Row(i.Session, i.Segment, i.FirstSeq, i.LastSeq, term.Bytes(i.Bytes), c.zone.Time(&i.Sealed), i.Reason)
 		}
 		t.Flush()
 	}
+}
+
+func printPrune(e *env, r retention.Report) {
 	printEach(e.stderr, "%s is on hold", r.Held)
 	printEach(e.stderr, "%s is kept because its manifest is damaged; run `moldtape repair %[1]s`", r.Unreadable)
 	for _, i := range r.Locked {

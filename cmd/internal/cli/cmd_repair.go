@@ -153,7 +153,11 @@ func (c *repairCommand) checkDates(ctx context.Context, a *store.Archive, dates 
 	if err != nil {
 		return err
 	}
-	printDayLines(c.stderr, c.zone, "", r.Days)
+	if len(c.dates) > 0 {
+		c.dates.printDays(c.stderr, c.zone, r.Days)
+	} else {
+		printDayLines(c.stderr, c.zone, "", r.Days)
+	}
 	if r.Verdict.Sound() {
 		return nil
 	}

@@ -415,11 +415,12 @@ func (c *replayCommand) announce(services *node.Services, player *replay.Player,
 // handler serves the commands of a replay and the console.
 func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http.Handler {
 	commands := replay.Handler(player, func(s string) (time.Time, error) {
-		if t, ok := span.ParseTime(s); ok {
-			first, last := player.Span()
-			return t.From(first, last, c.zone.Now()), nil
+		t, err := span.ParseTime(s)
+		if err != nil {
+			return time.Time{}, err
 		}
-		return time.Time{}, errors.New("want " + span.TimeForms)
+		first, last := player.Span()
+		return t.From(first, last, c.zone.Now()), nil
 	})
 	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
 		Status:  func(context.Context) (any, error) { return replay.StatusOf(player), nil },

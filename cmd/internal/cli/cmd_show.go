@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
@@ -34,7 +35,8 @@ import (
 // messages, and a doubt is a place where the sender may have restarted unnoticed.
 type showCommand struct {
 	*env
-	At     moment.Position `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123, or at this sequence number."`
+	At     moment.Position `name:"at" help:"Show what happened at this time, such as 09:30:00.123, or at this sequence number."`
+	Clock  string          `name:"clock" default:"arrival" oneof:"arrival|venue" help:"The clock of --at. With venue, show the last message up to that time."`
 	Around time.Duration   `name:"around" range:"1us..24h" help:"The period begins this long before --at, and ends this long after it. Default: 1s."`
 	Symbol string          `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
 	Bursts bool            `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
@@ -72,7 +74,7 @@ func newShowCommand(e *env) command {
 		long:  "A name that selects several recordings, such as a date, gives one row for each.",
 		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
 			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
-		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", "Damaged input: allow-holes", fileGroup},
+		groups: []string{"A moment: at clock around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", "Damaged input: allow-holes", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -82,6 +84,8 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	switch {
 	case !c.At.IsSet() && (c.Around != 0 || c.Symbol != ""):
 		return usagef("--around and --symbol: want --at TIME")
+	case !c.At.IsSet() && books.Clock(c.Clock) == books.Venue:
+		return usagef("--clock venue: want --at TIME")
 	case c.At.IsSet() && c.Bursts:
 		return usagef("--at and --bursts: want only one of them; --from-time and --to-time select the period of --bursts")
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:

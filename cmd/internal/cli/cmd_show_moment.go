@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -30,8 +31,12 @@ const (
 func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	v := s.View
 	c.warnPartial(s)
+	at, err := c.positionIn(ctx, s)
+	if err != nil {
+		return err
+	}
 	q := moment.Query{
-		At: c.At, Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
+		At: at, Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
 		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			return c.withBooks(v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
@@ -52,6 +57,23 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	}
 	c.noteRead(s, moldcast.Range{First: m.FirstSeq, Next: m.NextSeq})
 	return c.printParagraph(m, func(w io.Writer) { printMoment(w, c.zone, m) })
+}
+
+// positionIn returns --at. A moment goes by arrival, so a time of the venue becomes the number of a message.
+func (c *showCommand) positionIn(ctx context.Context, s span.Span) (at moment.Position, err error) {
+	if books.Clock(c.Clock) == books.Arrival || c.At.Seq() != 0 {
+		return c.At, nil
+	}
+	err = c.withBooks(s.View, "read", func(rec *books.Recording) error {
+		rec.Clock = books.Venue
+		seq, err := rec.SeqAt(ctx, moldcast.StampOf(s.Instant(c.At.Typed(), rec.FrameOf(s))))
+		if errors.Is(err, books.ErrOutside) {
+			return suggestTimes(c.zone, err, rec)
+		}
+		at = moment.After(seq)
+		return err
+	})
+	return at, err
 }
 
 func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {

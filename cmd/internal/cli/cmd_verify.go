@@ -48,6 +48,7 @@ func newVerifyCommand(e *env) command {
 "unverified" may mix two takes or lack a part of the hours, and "incomplete" has a loss or a fault.
 Both give exit code 1.
 A date gives one row for each channel, and fails for a loss at any time of day.
+A range, such as 2026-07 or 2026-07-01..2026-07-15, gives one row for each date.
 With the key hours, packets must cover them.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
 		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq", fileGroup},
@@ -63,6 +64,7 @@ type verifyReport struct {
 	Lines  []health.Group `json:"line_problems,omitempty"` // dead or lossy lines; they do not change the verdict
 	Unread []string       `json:"unread,omitempty"`        // what may be a feed in the capture files, and was not read
 
+	dates        rangeDates
 	archiveFlags string // for the commands that it recommends
 	isOfArchive  bool   // false for capture files, which get no advice to repair them
 }
@@ -90,8 +92,9 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	request := verify.Request{Now: c.zone.Now(), NeedsProof: c.Strict}
 	if c.ranges().hasTimes() {
 		// A recording has only one period, even if it spans several dates.
-		if slices.ContainsFunc(names, func(name string) bool { return store.DateIn(name) != store.DateIn(names[0]) }) {
-			return usagef("--from-time, --to-time: want the same date in all names, or in none")
+		isOfOtherDate := func(name string) bool { return store.DateIn(name) != store.DateIn(names[0]) || store.MeansRange(name) }
+		if slices.ContainsFunc(names, isOfOtherDate) {
+			return usagef("--from-time, --to-time: want the same date in all names, or in none; the key hours gives each date of a range its period")
 		}
 		request.Period = c.periodOf
 	}
@@ -137,6 +140,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		return err
 	}
 	r.archiveFlags = c.archiveFlags()
+	r.dates = c.dates
 	for _, absent := range r.Absences {
 		c.noteAbsence(absent)
 	}
@@ -222,7 +226,7 @@ func (c *verifyCommand) periodOf(v *store.View, day hours.Day) (p verify.Period,
 // hasTypedPeriod says that the user has given --from-time or --to-time.
 func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	several := len(r.Recordings) > 1
-	printDays(w, zone, r.Days)
+	r.dates.printDays(w, zone, r.Days)
 	noteLines(w, r.Lines)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
@@ -259,7 +263,9 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	adviseOnDays(w, r.Days, r.archiveFlags)
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 && r.isOfArchive {
 		name := r.Recordings[i].Ref().String()
-		if len(r.Days) > 0 {
+		if len(r.dates) > 0 {
+			name = r.dates[0] + ".." + r.dates[len(r.dates)-1]
+		} else if len(r.Days) > 0 {
 			name = r.Days[0].Date
 		}
 		term.Fprintf(w, "next: moldtape repair %v%s --from SUPPLIER, which is a request server (HOST:PORT), another node (tcp://HOST:PORT) or its archive\n", term.ShellWord(name), r.archiveFlags)

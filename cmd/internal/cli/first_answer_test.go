@@ -52,21 +52,27 @@ func TestImportNamesTheFramingOfRealFiles(t *testing.T) {
 	}
 }
 
-// Euronext's framing accepts any datagram of 16 bytes.
-func TestALaxFramingFitsOnlyIfItsNumbersCountUp(t *testing.T) {
+// Euronext's framing parses any datagram of 16 bytes, so rising numbers are no evidence without its messages.
+func TestALaxFramingNeedsItsStructureAndNumbersThatCountUp(t *testing.T) {
 	t.Parallel()
-	for step, fits := range map[uint32]bool{0: false, 1: true, 77: false} {
+	for _, c := range []struct {
+		step              uint32
+		hasMessages, fits bool
+	}{{0, true, false}, {1, true, true}, {77, true, false}, {1, false, false}} {
 		var datagrams []dgram
 		for i := range uint32(50) {
 			payload := []byte(strings.Repeat("x", 40))
-			binary.LittleEndian.PutUint32(payload[8:], 5+i*step)
+			binary.LittleEndian.PutUint32(payload[8:], 5+i*c.step)
+			if c.hasMessages {
+				copy(payload[16:], []byte{24, 0, 14, 0})
+			}
 			datagrams = append(datagrams, dgram{t0 + moldcast.Stamp(i), lineA, payload})
 		}
 		file := captureFile(t, "x.pcap", datagrams...)
-		imported, _ := mustExit(t, map[bool]int{false: 1}[fits], archiveDir(t), "import", file)
+		imported, _ := mustExit(t, map[bool]int{false: 1}[c.fits], archiveDir(t), "import", file)
 		_, verdict, _ := runCLI(t, archiveDir(t), "verify", file)
-		if strings.Contains(imported, "feed: euronext-optiq") != fits || strings.HasPrefix(verdict, "intact: 50 messages") != fits {
-			t.Errorf("step %d: %s%s", step, imported, verdict)
+		if strings.Contains(imported, "feed: euronext-optiq") != c.fits || strings.HasPrefix(verdict, "intact: 50 messages") != c.fits {
+			t.Errorf("%+v: %s%s", c, imported, verdict)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -116,7 +117,40 @@ func (c *holdCommand) change(ctx context.Context, a *store.Archive, names []stri
 		views = append(views, change.View)
 	}
 	err = forEach(ctx, c.env, views, func(v *store.View) error { return c.finishChange(ctx, changes[slices.Index(views, v)]) })
+	if len(c.dates) > 0 && !c.json {
+		err = errors.Join(err, c.printDates(a, selection))
+	}
 	return cmp.Or(err, emptyErr)
+}
+
+// printDates writes what protects each date of a range now.
+func (c *holdCommand) printDates(a *store.Archive, s span.Selection) error {
+	placed, err := a.DateHolds()
+	if err != nil {
+		return err
+	}
+	c.dates.print(c.stdout, "RECORDINGS\tON HOLD FOR", func(date string) []any {
+		name := s.Days[slices.IndexFunc(s.Days, func(d span.Day) bool { return d.Date == date })].Name()
+		holds, refs := holdsOn(date, placed), s.RefsOn(date)
+		var pruned string
+		for _, ref := range refs {
+			info := s.Considered.View(ref).Info()
+			holds = holds.With(info.Holds...)
+			pruned += describePruned(info)
+		}
+		text := holds.Describe(name)
+		return []any{len(refs), cmp.Or(text, "-") + pruned}
+	})
+	return nil
+}
+
+func holdsOn(date string, placed []store.DateHold) (holds store.Holds) {
+	for _, h := range placed {
+		if h.Date == date {
+			holds = holds.With(h.Hold())
+		}
+	}
+	return holds
 }
 
 // finishEmptyDays reports and uploads the change of the dates without a recording. In the bucket, another node may have one.
@@ -130,16 +164,11 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 		return err
 	}
 	for _, d := range empty {
-		name := d.Name()
-		var holds store.Holds
-		for _, h := range dates {
-			if h.Date == d.Date {
-				holds = holds.With(h.Hold())
-			}
-		}
-		if len(holds) == 0 {
+		switch name, holds := d.Name(), holdsOn(d.Date, dates); {
+		case d.IsOfRange: // It gets a row.
+		case len(holds) == 0:
 			c.notef("%s is released. It has no recording.", name)
-		} else {
+		default:
 			c.notef("%s is on hold for %s. It has no recording yet; a hold covers what is recorded, fetched or imported later.", name, holds.Describe(name))
 		}
 	}
@@ -162,7 +191,7 @@ func (c *holdCommand) finishChange(ctx context.Context, change retention.HoldCha
 		result.Error = change.Err.Error()
 	}
 	_ = c.printResult(result, func(w io.Writer) { // Main reports a failed write.
-		if change.Err == nil { // Otherwise this line would read as a success.
+		if change.Err == nil && len(c.dates) == 0 { // After an error, this line would read as a success. A range gets a table.
 			term.Fprintln(w, result)
 		}
 	})

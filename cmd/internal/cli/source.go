@@ -98,6 +98,13 @@ func (f readFiles) limitDays(days []*verify.Day) {
 	}
 }
 
+// limitSummary applies limit to a recording, which may be nil.
+func (f readFiles) limitSummary(s *store.Summary) {
+	if s != nil {
+		s.Verdict = f.limit(s.Verdict)
+	}
+}
+
 // clauses returns the reasons for limit. Each begins with "; ".
 func (f readFiles) clauses() string {
 	if len(f.faults) > 0 {
@@ -206,7 +213,7 @@ func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (
 	isLong := needed >= longRead
 	job.isTemporary = true
 	// Full journals are sealed in the background, which saves space. Sealing the last ones would mostly cost time.
-	job.skipsLastSeal = isLong && !job.showsStorage
+	job.skipsLastSeal = !job.showsStorage
 	a, names, err := e.importInto(ctx, dir, job)
 	if errors.Is(err, store.ErrDiskFull) {
 		return nil, nil, fmt.Errorf("%w; %s", err, otherFolder)
@@ -252,7 +259,7 @@ func (e *env) importInto(ctx context.Context, dir string, job fileImport) (a *st
 	}
 	switch {
 	case len(names) == 0:
-		return nil, nil, fmt.Errorf("%s has %w; name its feed with --feed NAME, or see the flags of `moldtape import`", job.files[0], errNoFeed)
+		return nil, nil, fmt.Errorf("%s has %w", job.files[0], errNoFeed) // The faults have the advice.
 	case r.Faults > 0 && e.cfg.Strict:
 		return nil, nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
 	}
@@ -284,6 +291,9 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 			options.Log = slog.New(slog.DiscardHandler)
 		}
 		return store.OpenWriter(dir, options)
+	}
+	if job.isTemporary {
+		cfg.Discard = func() error { return os.RemoveAll(dir) }
 	}
 	cfg.Seal = func(a *store.Archive, _ []store.Ref) error {
 		if job.skipsLastSeal {

@@ -156,9 +156,6 @@ func (d *draft) writeChannel(name string, c importer.FoundChannel) {
 	if own := c.Feed.Properties().FullName(); own != venue.Name {
 		d.linef("    feed: %s", own)
 	}
-	if c.IsGuessed {
-		d.linef("    # This feed is assumed, because no other one fits.")
-	}
 	if len(c.Units) > 0 {
 		d.linef("    units: %v", hours.Units(c.Units))
 	}

@@ -63,6 +63,11 @@ func addKind[T any](placeholder, form string, parse func(string) (T, bool)) {
 	}}
 }
 
+// addParser registers a type whose parser words its own errors.
+func addParser[T any](placeholder string, parse func(string) (T, error)) {
+	kinds[reflect.TypeFor[T]()] = kind{placeholder, func(s string) (any, error) { return parse(s) }}
+}
+
 // succeeded adapts a parser that returns an error to addKind.
 func succeeded[T any](v T, err error) (T, bool) { return v, err == nil }
 
@@ -79,9 +84,9 @@ func init() {
 		return Offset{d}, err == nil
 	})
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
-	addKind("TIME", span.TimeForms, span.ParseTime)
-	addKind("TIME", span.TimeForms+", or a length, such as +5s", ParseEnd)
-	addKind("TIME|SEQ", moment.PositionForms, moment.ParsePosition)
+	addParser("TIME", span.ParseTime)
+	addParser("TIME", ParseEnd)
+	addParser("TIME|SEQ", moment.ParsePosition)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil
@@ -92,7 +97,7 @@ func init() {
 	addKind("ADDR", "a unicast HOST:PORT, such as 0.0.0.0:26401", ParseAddress)
 	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
-	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
+	addParser("ADDR", ParseServer)
 	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby], such as 239.255.0.1:26400", parseLine)
 	addKind("G:P", "an address and port, such as 239.255.0.1:26400", func(s string) (netip.AddrPort, bool) { return succeeded(netip.ParseAddrPort(s)) })
 }
@@ -129,13 +134,16 @@ func ParseDuration(s string) (time.Duration, bool) {
 }
 
 // ParseEnd reads the end of a period: a time, or a length such as +5s.
-func ParseEnd(s string) (span.End, bool) {
-	if duration, isLength := strings.CutPrefix(s, "+"); isLength {
-		length, ok := ParseDuration(duration)
-		return span.Length(s, length), ok
+func ParseEnd(s string) (span.End, error) {
+	duration, isLength := strings.CutPrefix(s, "+")
+	if length, ok := ParseDuration(duration); isLength && ok {
+		return span.Length(s, length), nil
 	}
-	t, ok := span.ParseTime(s)
-	return span.End{Time: t}, ok
+	t, err := span.ParseTime(s)
+	if err == span.ErrTime {
+		err = fmt.Errorf("%w, or a length, such as +5s", err)
+	}
+	return span.End{Time: t}, err
 }
 
 func parseSize(s string) (Size, bool) {
@@ -269,12 +277,12 @@ func (s *Since) UnmarshalText(text []byte) error {
 		s.ago = &d
 		return nil
 	}
-	t, ok := span.ParseTime(string(text))
-	if !ok {
+	t, err := span.ParseTime(string(text))
+	if err == span.ErrTime {
 		return errors.New("want a duration, such as 7d, or " + span.TimeForms)
 	}
 	s.time = t
-	return nil
+	return err
 }
 
 // Typed returns the time, which is not set if s is a duration.

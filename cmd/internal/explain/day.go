@@ -120,7 +120,9 @@ func OfDays(days []*verify.Day) (text string) {
 		} else if mayHideSession(d) {
 			label = labelHiddenSession
 		}
-		channels[label] = append(channels[label], d.Channel)
+		if !slices.Contains(channels[label], d.Channel) { // A range has each channel on many dates.
+			channels[label] = append(channels[label], d.Channel)
+		}
 	}
 	for _, reason := range []verify.Absence{verify.NotRecorded, verify.Unknown, verify.NotBegun, verify.Closed} {
 		text += ShortClause(absenceTexts[reason], channels[absenceTexts[reason]])

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/verify"
@@ -68,9 +69,9 @@ func (c *console) serveDays(w http.ResponseWriter, r *http.Request) {
 
 // days describes the week that ends with the parameter "until".
 func (c *console) days(query url.Values) (any, error) {
-	until := query.Get("until")
-	if _, err := time.Parse(time.DateOnly, until); err != nil {
-		return nil, badQueryf("until %q: want a date such as 2026-12-23", until)
+	until, isDate := hours.ParseDate(query.Get("until"))
+	if !isDate {
+		return nil, badQueryf("until %q: want a date such as 2026-12-23", query.Get("until"))
 	}
 	cells, err := verify.Grid(c.Archive, time.Now().In(c.Zone), until)
 	if err != nil {

@@ -1,6 +1,7 @@
 package httpd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,10 +108,10 @@ func writeError(w http.ResponseWriter, err error) {
 // typedTime reads the parameter "at" as the commands read --at. A bare time such as 09:30 gets its date from the span, or
 // from f, the times of its first and last message.
 func typedTime(text string, s span.Span, f span.Frame) (time.Time, error) {
-	typed, ok := span.ParseTime(text)
+	typed, err := span.ParseTime(text)
 	at := s.Instant(typed, f)
-	if !ok || at.UnixNano() <= 0 {
-		return at, badQueryf("at %q: want %s", text, span.TimeForms)
+	if err != nil || at.UnixNano() <= 0 {
+		return at, badQueryf("at %q: %v", text, cmp.Or(err, span.ErrTime))
 	}
 	return at, nil
 }

@@ -76,9 +76,9 @@ func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, er
 	if err != nil {
 		return moment.Query{}, badQueryf("seq %q: want a sequence number", query.Get("seq"))
 	}
-	at, ok := moment.ParsePosition(query.Get("at"))
-	if !ok {
-		return moment.Query{}, badQueryf("at %q: want %s", query.Get("at"), moment.PositionForms)
+	at, err := moment.ParsePosition(query.Get("at"))
+	if err != nil {
+		return moment.Query{}, badQueryf("at %q: %v", query.Get("at"), err)
 	}
 	return moment.Query{
 		At: at, Around: around, Symbol: query.Get("symbol"),

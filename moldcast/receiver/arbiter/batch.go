@@ -31,6 +31,7 @@ type Batcher struct {
 	open    int      // how many of them are in use
 	waiting []*batch // those with parts, by the arrival of their first one
 	packet  merge.Packet
+	origin  merge.Origin
 }
 
 // A batch collects the packets that follow one which was offered by itself.
@@ -38,12 +39,31 @@ type batch struct {
 	line    int
 	id      ID
 	sender  netip.AddrPort
+	source  source
 	next    moldcast.Seq   // the number that continues it
 	began   moldcast.Stamp // the arrival of that first packet
 	stamp   moldcast.Stamp // the arrival of the newest one
 	parts   []moldcast.Piece
-	framed  []byte // the messages of all parts
-	largest int    // the most messages in one part
+	places  []place // of each part, if they are from a file
+	framed  []byte  // the messages of all parts
+	largest int     // the most messages in one part
+}
+
+// A source is what the packets of one batch have in common if they are from a file. It is zero in a capture.
+type source struct {
+	file              int32
+	flags             moldcast.PieceFlags
+	isFile, isUntimed bool
+}
+
+// A place is where a packet lies in its file.
+type place struct{ pos, frame int64 }
+
+func sourceOf(p *merge.Packet) source {
+	if p.Origin == nil {
+		return source{}
+	}
+	return source{file: p.File, flags: p.Origin.Flags, isFile: true, isUntimed: p.Origin.Untimed}
 }
 
 // Offer is Arbiter.Offer, but may keep a copy of p until Flush. The caller must call Flush before any other method of a.
@@ -78,7 +98,8 @@ func (bt *Batcher) Flush(a *Arbiter, now moldcast.Instant) {
 
 // isPlain reports whether p has numbered messages, and says nothing else.
 func isPlain(p *merge.Packet) bool {
-	return p.Kind == moldcast.Data && p.First != 0 && !p.Reset && !p.Last && !p.Resent && !p.Repeatable
+	hasOtherTime := p.Origin != nil && p.Origin.Time != 0
+	return p.Kind == moldcast.Data && !hasOtherTime && p.First != 0 && !p.Reset && !p.Last && !p.Resent && !p.Repeatable
 }
 
 func (bt *Batcher) find(p *merge.Packet) *batch {
@@ -108,13 +129,14 @@ func (b *batch) begin(p *merge.Packet) {
 	b.line = p.Line
 	b.id = ID{Session: p.Session, Unit: p.Unit}
 	b.sender = p.Sender
+	b.source = sourceOf(p)
 	b.next = p.Range().Next
 	b.began = p.Stamp
 	b.stamp = p.Stamp
 }
 
 func (b *batch) isContinuedBy(p *merge.Packet) bool {
-	isSameStream := p.First == b.next && p.Session == b.id.Session && p.Sender == b.sender
+	isSameStream := p.First == b.next && p.Session == b.id.Session && p.Sender == b.sender && sourceOf(p) == b.source
 	isSoon := p.Stamp >= b.stamp && time.Duration(p.Stamp-b.began) <= maxBatchSpan
 	return isSameStream && isSoon && len(b.framed)+len(p.Msgs.Framed()) <= maxBatchBytes
 }
@@ -129,6 +151,9 @@ func (b *batch) add(p *merge.Packet) {
 	part := &b.parts[len(b.parts)-1]
 	p.CopyTo(part)
 	part.Msgs = moldcast.MessagesOf(b.framed[at:], p.Msgs.Len())
+	if b.source.isFile {
+		b.places = append(b.places, place{p.Origin.Pos, p.Origin.Frame})
+	}
 	b.next = p.Range().Next
 	b.stamp = p.Stamp
 	b.largest = max(b.largest, p.Msgs.Len())
@@ -136,17 +161,18 @@ func (b *batch) add(p *merge.Packet) {
 
 func (bt *Batcher) offerWaiting(a *Arbiter, now moldcast.Instant) {
 	for _, b := range bt.waiting {
-		b.offer(a, now, &bt.packet)
+		bt.offerBatch(a, now, b)
 		b.parts = b.parts[:0]
+		b.places = b.places[:0]
 		b.framed = b.framed[:0]
 		b.largest = 0
 	}
 	bt.waiting = bt.waiting[:0]
 }
 
-// offer passes the parts to the Arbiter, as one packet if that has the same result. It uses p as memory.
-func (b *batch) offer(a *Arbiter, now moldcast.Instant, p *merge.Packet) {
-	b.describe(p, &b.parts[len(b.parts)-1])
+// offerBatch passes the parts of b to the Arbiter, as one packet if that has the same result.
+func (bt *Batcher) offerBatch(a *Arbiter, now moldcast.Instant, b *batch) {
+	p := bt.packetOf(b, len(b.parts)-1)
 	p.First = b.parts[0].First
 	p.Msgs = moldcast.MessagesOf(b.framed, int(b.next-p.First))
 	p.Batch = merge.Batch{Parts: b.parts, Largest: b.largest}
@@ -156,18 +182,26 @@ func (b *batch) offer(a *Arbiter, now moldcast.Instant, p *merge.Packet) {
 		return
 	}
 	for i := range b.parts {
-		b.describe(p, &b.parts[i])
-		a.Offer(now, p)
+		a.Offer(now, bt.packetOf(b, i))
 	}
 }
 
-// describe sets p to the packet from which a part was copied.
-func (b *batch) describe(p *merge.Packet, part *moldcast.Piece) {
-	*p = merge.Packet{Line: b.line, Sender: b.sender, Stamp: part.HostTime()}
+// packetOf returns the packet from which a part was copied. It is valid until the next call.
+func (bt *Batcher) packetOf(b *batch, i int) *merge.Packet {
+	p, part := &bt.packet, &b.parts[i]
+	*p = merge.Packet{Line: b.line, Sender: b.sender, Stamp: part.HostTime(), File: b.source.file}
 	p.Times = merge.Times{Skew: part.Skew, Arrival: part.Arrival, IsExact: part.IsExact}
 	p.Session = b.id.Session
 	p.Unit = b.id.Unit
 	p.First = part.First
 	p.Msgs = part.Msgs
 	p.Header = part.Header
+	if b.source.isFile {
+		bt.origin = merge.Origin{
+			Pos: b.places[i].pos, Frame: b.places[i].frame, Untimed: b.source.isUntimed,
+			Arrival: part.Arrival, Line: part.Line, Flags: part.Flags, IsExact: part.IsExact,
+		}
+		p.Origin = &bt.origin
+	}
+	return p
 }

@@ -2,10 +2,8 @@ package capfile
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 )
 
@@ -24,7 +22,7 @@ const maxBinaryMessage = 65535
 // The errors of reading and writing.
 var (
 	errCutMessage   = errors.New("the file ends inside a message")
-	errEarlyEnd     = errors.New("a length of zero ends the file")
+	errEarlyEnd     = errors.New("a length of zero ends the file, but more bytes follow")
 	errEmptyMessage = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
 )
 
@@ -75,9 +73,10 @@ func (r *BinaryReader) end() error {
 	if r.isLive {
 		return io.EOF
 	}
-	n, err := io.Copy(io.Discard, r.br)
-	if n > 2 { // The first two bytes are the zero length itself.
-		return fmt.Errorf("%w, but %d bytes follow", errEarlyEnd, n-2)
+	const zeroLength = 2
+	b, err := r.br.Peek(zeroLength + 1)
+	if len(b) > zeroLength {
+		return errEarlyEnd
 	}
-	return cmp.Or(err, io.EOF)
+	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/readahead"
 	"github.com/pierrec/lz4/v4"
 	"github.com/ulikunitz/xz"
+	"github.com/ulikunitz/xz/lzma"
 )
 
 // The first bytes of compressed files.
@@ -64,6 +65,17 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 		return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
 	}
 	return out, true, closer, nil
+}
+
+// errDictionary has the default limit of package xz, which is twice the dictionary of `xz -9`.
+var errDictionary = errors.New("its xz dictionary exceeds the limit of 128 MiB; recompress it with `xz -dc FILE | zstd -o new.pcap.zst`")
+
+// CauseOf explains an error in reading the result of Decompress. It wraps ErrCompressed unless the file is only beyond a limit.
+func CauseOf(err error) error {
+	if _, isTooLarge := errors.AsType[*lzma.ErrDictSize](err); isTooLarge {
+		return errDictionary
+	}
+	return fmt.Errorf("%w: %v", ErrCompressed, err)
 }
 
 // DecompressAhead is Decompress for a file that is read to its end: another goroutine decompresses up to 1 MiB in advance.

@@ -35,12 +35,12 @@
 // Every length is checked against [MaxFrame] and the file, so memory is bounded.
 // One odd field does not cost the rest of the file:
 //
-//   - A fraction of one second or more is carried over into the seconds.
+//   - A fraction of one to two seconds is carried over into the seconds. If most are larger, they are nanoseconds.
 //   - A frame whose time is missing, zero or out of range gets that of the previous one.
 //   - A pcapng packet with an invalid captured length or interface number is reported as [dissect.BadRecord].
 //   - A datagram that is cut, damaged or incomplete is delivered with its [dissect.Fault].
 //
-// If the file is cut, or the length of a record is damaged, reading ends with a
+// If the file is cut, continues with zeros, or the length of a record is damaged, reading ends with a
 // [*FormatError]. Every datagram before that position has been delivered.
 //
 // # Streams
@@ -56,7 +56,7 @@
 // [Survey.WrongClocks] finds the lines that have the messages of another one at other times.
 //
 // Receive offload (GRO) merges several datagrams under one UDP header. [Split]
-// separates them again, except in CME and raw feeds, whose packets have no size field.
+// separates them again, except in feeds whose packets do not show their size, such as raw ones.
 //
 // UDP checksums are judged for each flow and file. If some are right, the wrong ones
 // are faults. If none is right, or at most one in 4,096 by chance, the capture point

@@ -9,6 +9,7 @@ import (
 var (
 	ErrFormat     = errors.New("neither pcap nor pcapng")
 	ErrTruncated  = errors.New("the file ends inside a record")
+	ErrZeros      = errors.New("the file has zeros in place of a record")
 	ErrLength     = errors.New("invalid length")
 	ErrBlock      = errors.New("invalid block")
 	ErrVersion    = errors.New("unknown format version")

@@ -34,6 +34,8 @@ type candidate struct {
 	// held several packets.
 	valid, malformed, implausible, merged int64
 
+	unsupported int64 // malformed datagrams that are of its venue, but of a feed that it refuses
+
 	why        string               // explains the first malformed datagram
 	binaryName moldcast.Session     // the last implausible session name
 	last       *sample              // the session of the last packet
@@ -121,6 +123,9 @@ func (s *Survey) try(t *candidate, b []byte, p *dissect.Packet) (merged bool) {
 		return true
 	}
 	t.malformed++
+	if err == feed.ErrNYSEStreams {
+		t.unsupported++
+	}
 	if t.why == "" {
 		t.why = explain(t.framing, b, p.Frame, err)
 	}
@@ -210,7 +215,7 @@ func (f *Flow) fitting() (fit []*candidate) {
 func (f *Flow) nearest() *candidate {
 	best := &f.candidates[0]
 	for i := range f.candidates {
-		if t := &f.candidates[i]; t.valid > best.valid {
+		if t := &f.candidates[i]; t.valid+t.unsupported > best.valid+best.unsupported {
 			best = t
 		}
 	}

@@ -9,15 +9,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// This file suggests a feed for a flow (the datagrams to one address and port) that the Survey could not identify. The result
-// is Flow.Fits. An import reads the file again with that suggestion, or shows it to the user.
+// This file finds the feed of a flow that fits none of the framings which the Survey tries by itself.
 //
-// The framings (packet formats) of feed.FramingSpecs are too lax to be detected by parsing alone: that of B3 parses every
-// packet of Euronext. So such a framing is guessed only if the sequence numbers that it finds count up. A single packet, an
-// idle group or a loop of snapshots cannot show that. It needs a plausible send time instead, if the framing has one.
+// Parsing alone is too weak for the framings of feed.FramingSpecs: that of B3 parses every packet of HKEX. So a framing is evident
+// only if its packets have the right structure to the last byte, and one more thing agrees: they have the venue's signature, their
+// send time is near the arrival, or their numbers continue each other. An import then reads the flow with it. A framing that merely
+// fits is only suggested to the user, even if no other one does.
 
 const (
-	// A short file may have more gaps than steps of one. So a few gaps count as steps up, if there is other evidence.
+	// A short file may have more gaps than steps of one. So a few gaps count as steps up, unless the send times are wrong.
 	maxCountedGaps = 8
 	maxCountedGap  = 1 << 23 // messages; a counter in the other byte order has steps of 1 << 24
 
@@ -26,9 +26,10 @@ const (
 
 // A guess collects the evidence for one framing that the Survey does not try on the flow anyway.
 type guess struct {
-	framing feed.Framing
-	loop    feed.LoopDetector       // detects a group that repeats snapshots or definitions
-	last    map[sequence]timedRange // the last packet of each series of numbers; at most maxSessions
+	framing   feed.Framing
+	signature func(datagram []byte) bool // may be nil
+	loop      feed.LoopDetector          // detects a group that repeats snapshots or definitions
+	last      map[sequence]timedRange    // the last packet of each series of numbers; at most maxSessions
 
 	valid            int64
 	timely, untimely int64 // valid packets with a send time, by its distance from their arrival
@@ -45,7 +46,7 @@ type timedRange struct {
 func newGuesses(tried []feed.Framing) (guesses []guess) {
 	for _, framing := range slices.Concat(feed.Detectable, feed.FramingSpecs) {
 		if !slices.Contains(tried, framing) {
-			guesses = append(guesses, guess{framing: framing, loop: feed.NewLoopDetector(framing)})
+			guesses = append(guesses, guess{framing: framing, signature: signatures[framing.Properties().Name], loop: feed.NewLoopDetector(framing)})
 		}
 	}
 	return guesses
@@ -58,6 +59,9 @@ func (g *guess) add(datagram []byte, at moldcast.Stamp, p *feed.Packet) {
 		for _, part := range Split(g.framing, datagram, p) {
 			g.add(part, at, p)
 		}
+		return
+	}
+	if g.signature != nil && !g.signature(datagram) {
 		return
 	}
 	g.valid++
@@ -95,26 +99,33 @@ func (g *guess) addNumbers(id sequence, later timedRange) {
 	}
 }
 
-// weight rates the evidence besides the numbers: plausible send times, and to a lesser degree lengths that add up. Of
-// several framings that fit, the heaviest one is right.
-func (g *guess) weight() (weight int) {
+// weight rates the evidence besides the numbers. Of several framings that fit, the heaviest one is right.
+func (g *guess) weight() int {
+	const ofTimes = 4 // more than all checks of the structure
 	if g.timely > g.untimely {
-		weight += 2
+		return ofTimes + g.checks()
 	}
-	if g.checksLengths() {
-		weight++
-	}
-	return weight
+	return g.checks()
 }
 
-// checksLengths reports whether the framing refuses a datagram whose lengths do not add up, so that parsing is evidence.
-func (g *guess) checksLengths() bool { return !g.framing.Properties().AcceptsAny }
+// checks counts the things that must add up in each datagram, such as its size and its number of messages.
+func (g *guess) checks() int {
+	if spec, isSpec := g.framing.(*feed.FramingSpec); isSpec && g.signature == nil {
+		return spec.Checks()
+	}
+	return 2
+}
+
+// isEvident reports whether more than the structure shows that a framing which fits is right.
+func (g *guess) isEvident() bool {
+	return g.signature != nil || g.timely > g.untimely || g.continued > 0 && 3*g.continued >= g.numbered-1
+}
 
 // countsUp reports whether the sequence numbers rise as those of a feed do. A third of the packets suffices, because a
 // mirror port may deliver each packet twice.
 func (g *guess) countsUp() bool {
 	stepsUp := g.continued
-	if g.weight() > 0 {
+	if !g.hasWrongTimes() {
 		stepsUp += min(g.gaps, maxCountedGaps)
 	}
 	return stepsUp > 0 && 3*stepsUp >= g.numbered-1
@@ -125,13 +136,13 @@ func (g *guess) fits(datagrams int64) bool {
 	if g.valid == 0 || exceedsTolerance(datagrams-g.valid, g.valid) {
 		return false
 	}
-	isIdle := g.checksLengths() && g.numbered < 2
-	cannotCount := g.valid == 1 || isIdle || g.loop.IsLoop()
-	hasWrongTimes := g.untimely > g.timely
-	return g.countsUp() || cannotCount && !hasWrongTimes
+	cannotCount := g.numbered < 2 || g.loop.IsLoop()
+	return g.countsUp() || cannotCount && !g.hasWrongTimes()
 }
 
-// weighGuesses sets f.Fits to the fitting framings with the highest weight, and f.CountsUp.
+func (g *guess) hasWrongTimes() bool { return g.untimely > g.timely }
+
+// weighGuesses sets f.Fits to the fitting framings with the highest weight, f.Evident and f.CountsUp.
 func (f *Flow) weighGuesses() {
 	heaviest := 0
 	undamaged := f.Datagrams - f.faulty
@@ -145,6 +156,10 @@ func (f *Flow) weighGuesses() {
 			f.Fits, f.CountsUp = nil, false
 		}
 		f.Fits = append(f.Fits, g.framing)
+		f.Evident = nil
+		if len(f.Fits) == 1 && g.isEvident() {
+			f.Evident = g.framing
+		}
 		f.CountsUp = f.CountsUp || g.countsUp()
 	}
 }

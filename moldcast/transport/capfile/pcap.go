@@ -67,11 +67,36 @@ func newPcap(s *input, n *dissect.Decoder, frames int64) (*pcapReader, error) {
 	}
 	p.link = p.order.u32(b[20:]) & 0xffff // The upper bits describe frame check sequences.
 	if !dissect.LinkSupported(p.link) {
-		return nil, formatError(s.pos+20, ErrLinkType, "%d; supported are %s", p.link, dissect.SupportedLinks)
+		return nil, formatError(s.pos+20, ErrLinkType, "%s; supported are %s; %s", dissect.LinkName(p.link), dissect.SupportedLinks, dissect.ConvertAdvice)
 	}
 	s.pass(pcapHeader)
+	if p.unit != 1 && p.hasNanoseconds(s) {
+		p.unit = 1
+		n.NoteTime(dissect.TimeInNanoseconds, frames+1)
+	}
 	return p, nil
 }
+
+// maxFraction is the largest fraction of a second, in ns, that a writer's failure to carry it over explains.
+const maxFraction = 2e9 - 1
+
+// hasNanoseconds reports whether most of the next records have fractions that can only be nanoseconds. Some programs write those
+// under the magic of microseconds.
+func (p *pcapReader) hasNanoseconds(s *input) bool {
+	b, _ := s.peek(bufferSize) // The records report an error.
+	votes := 0
+	for ; len(b) >= pcapRecord && !isFileHeader(b) && !isZeros(b); b = b[min(len(b), pcapRecord+int(p.order.u32(b[8:]))):] {
+		if fraction := int64(p.order.u32(b[4:])); fraction*p.unit > maxFraction && fraction < 1e9 {
+			votes++
+		} else {
+			votes--
+		}
+	}
+	return votes > 0
+}
+
+// isZeros reports whether a record header has only zeros. A file system leaves those after a power failure.
+func isZeros(b []byte) bool { return [pcapRecord]byte(b) == [pcapRecord]byte{} }
 
 func (p *pcapReader) next(s *input, f *dissect.Frame) error {
 	h, err := s.peek(pcapRecord)
@@ -85,6 +110,9 @@ func (p *pcapReader) next(s *input, f *dissect.Frame) error {
 	if isFileHeader(h) {
 		return errNextFile // as after `cat a.pcap b.pcap`
 	}
+	if isZeros(h) {
+		return &FormatError{Pos: s.pos, Frame: p.num, Err: ErrZeros, Detail: "that happens after a power failure, or if a copy is incomplete"}
+	}
 	seconds, fraction := int64(p.order.u32(h)), int64(p.order.u32(h[4:]))*p.unit
 	n := p.order.u32(h[8:])
 	if n > MaxFrame {
@@ -96,7 +124,10 @@ func (p *pcapReader) next(s *input, f *dissect.Frame) error {
 	if err != nil {
 		return truncated(s.pos, p.num, err, fmt.Sprintf("%d of %d bytes are present", len(b)-pcapRecord, n))
 	}
-	if fraction >= 1e9 { // The excess carries over into the seconds below.
+	if fraction > maxFraction { // Any time would be a guess, so the frame counts as one without a time.
+		seconds = 0
+		fraction = 0
+	} else if fraction >= 1e9 { // The excess carries over into the seconds below.
 		p.notes.NoteTime(dissect.TimeCarried, p.num)
 	}
 	f.Data = b[pcapRecord:]

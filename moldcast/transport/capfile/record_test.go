@@ -38,7 +38,7 @@ func recordsAt(t testing.TB, stamps ...moldcast.Stamp) (rs []record) {
 
 func TestFractionOfASecondOrMoreIsCarriedOver(t *testing.T) {
 	for magic, unit := range map[uint32]moldcast.Stamp{magicMicro: 1e3, magicNano: 1} {
-		for _, fraction := range []moldcast.Stamp{1e9/unit - 1, 1e9 / unit, 1e9/unit + 1, 1<<32 - 1} {
+		for _, fraction := range []moldcast.Stamp{1e9/unit - 1, 1e9 / unit, 1e9/unit + 1, 2e9/unit - 1} {
 			file := pcapOf(binary.LittleEndian, magic, dissect.LinkEthernet, recordsAt(t, 7e9, 9e9)...)
 			binary.LittleEndian.PutUint32(file[pcapHeader+4:], uint32(fraction))
 			got, notes, err := readWithNotes(bytes.NewReader(file))

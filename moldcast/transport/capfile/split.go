@@ -2,13 +2,14 @@ package capfile
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // Split returns the packets of the feed f that receive offload has merged into b. With that feature (GRO), the capturing
-// host joins consecutive datagrams under one UDP header before the capture sees them. Only the sizes in the feed's own
+// host joins consecutive datagrams under one UDP header before the capture sees them. Only the feed's own
 // headers can separate them again.
 //
 // Split returns nil unless b consists exactly of two or more valid packets. It overwrites scratch.
@@ -58,6 +59,8 @@ func claimedSize(f feed.Framing, b []byte) int {
 		return int(le.Uint16(head[:]))
 	case feed.CTA:
 		return int(be.Uint16(head[1:]))
+	case feed.CME:
+		return cmeSize(b)
 	}
 	return 0
 }
@@ -70,6 +73,21 @@ func moldSize(b []byte) int {
 	size, count := moldcast.HeaderSize, be.Uint16(b[18:])
 	for ; count != moldcast.EndCount && count > 0 && size+moldcast.LengthSize <= len(b); count-- {
 		size += moldcast.LengthSize + int(be.Uint16(b[size:]))
+	}
+	return size
+}
+
+// cmeSize finds the next packet header, because that of CME has neither a size nor a count. It stands where a message would begin,
+// and has nearly the same send time.
+func cmeSize(b []byte) int {
+	const sentAt, header = 4, 12
+	le, size := binary.LittleEndian, header
+	sent := func(at int) moldcast.Stamp { return moldcast.Stamp(le.Uint64(b[at+sentAt:])) }
+	for size+header <= len(b) && apart(sent(size), sent(0)).Abs() > time.Second {
+		size += max(int(le.Uint16(b[size:])), 1)
+	}
+	if size+header > len(b) {
+		return len(b)
 	}
 	return size
 }

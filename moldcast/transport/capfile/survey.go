@@ -49,6 +49,7 @@ type Flow struct {
 
 	// These describe a flow that is no stream.
 	Fits     []feed.Framing // suggestions: framings that were no candidates, but read the flow best
+	Evident  feed.Framing   // the only one of Fits, if the packets are evidently of it; else nil
 	CountsUp bool           // One of Fits finds sequence numbers that count up.
 	Requests int64          // datagrams that request a retransmission
 
@@ -107,13 +108,13 @@ type SurveyOptions struct {
 	// Only.
 	Known map[netip.AddrPort]feed.Framing
 
-	// Guessed is like Known, but comes from Flow.Fits of an earlier survey. Unlike Known, it has no effect on isLoop.
-	Guessed map[netip.AddrPort]feed.Framing
+	// Recognized is like Known, but comes from Flow.Evident of an earlier survey. Unlike Known, it has no effect on isLoop.
+	Recognized map[netip.AddrPort]feed.Framing
 }
 
 // framingOf returns the framing of a single flow, or nil.
 func (o SurveyOptions) framingOf(dst netip.AddrPort) feed.Framing {
-	return cmp.Or(o.Known[dst], o.Guessed[dst])
+	return cmp.Or(o.Known[dst], o.Recognized[dst])
 }
 
 // Survey finds the streams among the datagrams of one or more files. Call Add for
@@ -311,6 +312,26 @@ func (s *Survey) DataPackets() int64 { return s.dataPackets }
 
 // Flows returns every flow, in order of appearance. After Finish, the files count as merged by time.
 func (s *Survey) Flows() []*Flow { return s.order }
+
+// HasLeader reports whether the datagrams to dst so far fit exactly one framing.
+func (s *Survey) HasLeader(dst netip.AddrPort) bool {
+	f := s.Flow(dst)
+	return f != nil && f.best != nil
+}
+
+// Confirms reports whether s has the same streams in the same channels as the survey of a part of its datagrams, and whether
+// Judge gives the same results in both. Both must be finished.
+func (s *Survey) Confirms(part *Survey) bool {
+	isEqual := func(f, o *Flow) bool {
+		isTrustedAlike := !slices.ContainsFunc(f.tallies, func(t tally) bool {
+			return t.count[dissect.SumWrong] > 0 && t.trusted() != o.tally(t.file, t.merged).trusted()
+		})
+		return f.Dst == o.Dst && f.Feed == o.Feed && f.Resends == o.Resends && f.IsLive() == o.IsLive() && isTrustedAlike
+	}
+	hasSameChannels := slices.EqualFunc(s.Channels(), part.Channels(), func(c, o Channel) bool { return slices.EqualFunc(c, o, isEqual) })
+	hasFurtherFeed := slices.ContainsFunc(s.order, func(f *Flow) bool { return f.Feed == nil && f.Evident != nil })
+	return hasSameChannels && !hasFurtherFeed && exceedsTolerance(s.ipBad, s.ipGood) == exceedsTolerance(part.ipBad, part.ipGood)
+}
 
 // Overflow counts the datagrams that were ignored because the table of 16,384 flows was full.
 func (s *Survey) Overflow() int64 { return s.overflow }

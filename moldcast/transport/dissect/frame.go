@@ -67,9 +67,9 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 	case link == LinkEthernet && len(b) >= EtherSize:
 		return be.Uint16(b[12:]), b[EtherSize:], true
 	case link == LinkSLL && len(b) >= 16:
-		return be.Uint16(b[14:]), b[16:], true
+		return cooked(be.Uint16(b[14:]), b[16:])
 	case link == LinkSLL2 && len(b) >= 20:
-		return be.Uint16(b), b[20:], true
+		return cooked(be.Uint16(b), b[20:])
 	case link == LinkIPv4:
 		return EtherTypeIPv4, b, true
 	case link == LinkIPv6:
@@ -86,6 +86,17 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 		}
 	}
 	return 0, nil, false
+}
+
+// cooked is unwrap after the header of `tcpdump -i any`. For the parent of a VLAN, that header may name the protocol within the tag,
+// although the rest of the tag still follows: its number, and that protocol again. An IP header has its length in that place.
+func cooked(etherType uint16, b []byte) (_ uint16, rest []byte, ok bool) {
+	const tag = 4
+	hasTag := len(b) > tag && be.Uint16(b[2:]) == etherType && ipEtherType(b[tag]) == etherType && len(b) != int(etherType)
+	if hasTag {
+		b = b[tag:]
+	}
+	return etherType, b, true
 }
 
 // A Decoder finds the UDP datagrams in frames. It is not safe for concurrent use.

@@ -15,11 +15,12 @@ import (
 
 // The kinds of a Note.
 const (
-	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
-	TimeInterpolated = "time_interpolated" // The frame had no usable time. Despite the name, it just gets its predecessor's.
-	TimeMissing      = "time_missing"      // Neither the frame nor an earlier one has a usable time.
-	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
-	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
+	TimeCarried       = "time_carried"        // The fraction of a second was 1 s or more.
+	TimeInNanoseconds = "time_in_nanoseconds" // The file has nanoseconds, but its header says microseconds. It counts one frame for each file.
+	TimeInterpolated  = "time_interpolated"   // The frame had no usable time. Despite the name, it just gets its predecessor's.
+	TimeMissing       = "time_missing"        // Neither the frame nor an earlier one has a usable time.
+	NotDecoded        = "not_decoded"         // The frame has a header that may hide UDP.
+	NotUDP            = "not_udp"             // The frame belongs to another protocol, such as ARP or TCP.
 
 	SwitchTimeMissing = "switch_time_missing" // The frame lacks the time that Options.Timestamps names.
 	SwitchTimeSkewed  = "switch_time_skewed"  // The switch's time is at least moldcast.NotableSkew from the record's.
@@ -39,17 +40,21 @@ type Note struct {
 
 func (n Note) String() string {
 	what := map[string]string{
-		TimeCarried:      "the fraction of a second is 1 s or more and was carried over",
-		TimeInterpolated: "the time is missing, so that of the previous frame is used",
-		TimeMissing:      "the time is missing, so an import uses the first one in the file, or else its modification time",
-		NotDecoded:       n.Header + " is not decoded, so its content was skipped",
-		NotUDP:           n.Header + " was skipped",
+		TimeCarried:       "the fraction of a second is 1 s or more and was carried over",
+		TimeInNanoseconds: "the header says microseconds, but the times are in nanoseconds, and are read so from here on",
+		TimeInterpolated:  "the time is missing, so that of the previous frame is used",
+		TimeMissing:       "the time is missing, so an import uses the first one in the file, or else its modification time",
+		NotDecoded:        n.Header + " is not decoded, so its content was skipped",
+		NotUDP:            n.Header + " was skipped",
 
 		SwitchTimeMissing: "the switch's time is missing, so that of the record is used",
 		// Up to MaxSkew, packets are found and replayed by the switch's time. Beyond it, the record's time "counts" instead.
 		SwitchTimeSkewed: fmt.Sprintf("the switch's clock for %v differs by %v from that of the records; check timestamp_offset; beyond %v, the records' times count",
 			n.Group, n.Skew.Round(time.Second), moldcast.MaxSkew),
 	}[n.Kind]
+	if n.Header == LinkName(linkERF) {
+		what += "; " + ConvertAdvice
+	}
 	if n.Frames == 1 {
 		return fmt.Sprintf("%s (frame %d)", what, n.FirstFrame)
 	}
@@ -90,8 +95,16 @@ var wrappers = map[header]string{
 	{etherField, 0x22f3}: "TRILL", {etherField, 0x894f}: "NSH", {etherField, etherTypeArista}: "Arista",
 	{etherField, etherTypeMPLS}: "MPLS", {etherField, etherTypeERSPAN3}: "ERSPAN III",
 	{protocolField, ProtoGRE}: "GRE", {protocolField, 50}: "IPsec ESP", {protocolField, 51}: "IPsec AH",
-	{protocolField, 115}: "L2TP", {linkField, 105}: "IEEE 802.11", {linkField, 197}: "Endace ERF",
+	{protocolField, 115}: "L2TP", {linkField, 105}: "IEEE 802.11", {linkField, linkERF}: "Endace ERF",
 }
+
+const linkERF = 197
+
+// LinkName returns a text such as "IEEE 802.11 (link type 105)".
+func LinkName(link uint32) string { return header{linkField, link}.String() }
+
+// ConvertAdvice helps with a capture of Ethernet that has another format or another link header, such as ERF.
+const ConvertAdvice = "if it holds Ethernet, convert it with Wireshark's `editcap -F nsecpcap -T ether FILE new.pcap`"
 
 // MaxNotes bounds the notes of a file. Further headers share one note.
 const MaxNotes = 32

@@ -38,6 +38,7 @@ const (
 	// These change one book, and what is known about all.
 	opScale // gives the number of decimals of a symbol's prices
 	opClear
+	opClose // The venue cancels all orders of the symbol, and sends no message for them.
 	opQuote
 	opHalt
 	opResume
@@ -88,6 +89,7 @@ type adapter struct {
 	notices     []byte // the types that describe a symbol; a book keeps the newest of each for snapshots
 	rows        []row
 	conditions  []condition
+	kindOfID    func(tradeID uint64) TradeKind // returns "" unless the ID shows the kind; may be nil
 }
 
 // noStart is the first fault at a venue that announces the start of a day.
@@ -127,6 +129,7 @@ var venues = map[*fields.Protocol]*venue{
 	fields.ITCH:     newVenue(fields.ITCH, itchAdapter),
 	fields.PITCH:    newVenue(fields.PITCH, pitchAdapter),
 	fields.Pillar:   newVenue(fields.Pillar, pillarAdapter),
+	fields.XDP:      newVenue(fields.XDP, pillarAdapter),
 	fields.DEEPPlus: newVenue(fields.DEEPPlus, iexAdapter(deepPlusRows, showsOrders)),
 	fields.DEEP:     newVenue(fields.DEEP, iexAdapter(deepRows, showsLevels)),
 	fields.TOPS:     newVenue(fields.TOPS, iexAdapter(topsRows, showsLevels)),

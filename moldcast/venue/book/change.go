@@ -69,6 +69,8 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	case opClear:
 		l.clear(b)
 		b.number = max(uint32(r.nextNumber.of(m)), 1) - 1 // NYSE states the number of the symbol's next message.
+	case opClose:
+		l.clear(b)
 	default: // All other ops begin or end a halt.
 		l.event.Order.Action = SetStatus
 		b.changeHalts(haltChanges[m.op])
@@ -225,6 +227,10 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 			t.Kind = Auction
 			t.Aggressor = ""
 		}
+	}
+	if kindOfID := l.books.venue.kindOfID; kindOfID != nil && t.Kind != Broken && kindOfID(t.ID) != "" {
+		t.Kind = kindOfID(t.ID)
+		t.Aggressor = ""
 	}
 	l.event.Trade = b.addTrade(b.stamped(t))
 }

@@ -83,7 +83,8 @@ type TradeKind string
 const (
 	Regular   TradeKind = "regular"
 	Hidden    TradeKind = "hidden"    // The order was not displayed. DEEP and TOPS do not say so.
-	Auction   TradeKind = "auction"   // all shares of a cross (an auction), as one trade
+	Auction   TradeKind = "auction"   // all shares of a cross (an auction) as one trade; at Cboe, one of its executions
+	Routed    TradeKind = "routed"    // Cboe has sent the order to another venue, where it has traded.
 	Broken    TradeKind = "broken"    // It cancels the earlier trade with the same ID. Only IEX and CME give price and size.
 	Corrected TradeKind = "corrected" // The earlier cross with the same ID has this size instead. Only NYSE sends it.
 )

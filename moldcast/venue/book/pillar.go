@@ -22,6 +22,7 @@ var pillarAdapter = adapter{
 		{types: []byte{34}, op: opName, by: "status", except: map[byte]op{
 			'4': opHalt, '6': opSuspend, '5': opReopen,
 			'P': opPreOpen, 'B': opPreOpen, 'E': opOpen, 'O': opOpen, 'L': opOpen,
+			'X': opClose, // Integrated Feed 2.5g, section 4
 		}},
 		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
 		{types: []byte{pillarRefresh}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},

@@ -4,12 +4,13 @@ package book
 // meaning at any venue. If a row names a field in "by", some values of that field select another op: an add is malformed,
 // unless its side is B or S. It follows Cboe US Equities/Options Multicast Depth of Book (PITCH) 2.41.
 //
-// The feed does not mark the executions of an auction. Its Auction Summary only repeats their sum, so it has no row.
+// The Auction Summary only repeats the sum of the executions of an auction, so it has no row.
 var pitchAdapter = adapter{
 	clock:       secondOfDay,
 	hasOrders:   true,
 	needsOwners: true,               // Most messages name only an order or a trade, so its symbol must be remembered.
 	notices:     []byte{0x31, 0x98}, // A book keeps the newest message of these types, for snapshots.
+	kindOfID:    kindOfExecution,
 	rows: []row{
 		{types: []byte{0x20}, op: opSecond},                                                                         // Time
 		{types: []byte{0x97}, op: opClearAll},                                                                       // Unit Clear
@@ -25,4 +26,16 @@ var pitchAdapter = adapter{
 		{types: []byte{0x2A, 0x2B, 0x30}, op: opHiddenTrade}, // Trade, whose side is always B
 		{types: []byte{0x2C}, op: opBreak},                   // Trade Break
 	},
+}
+
+// kindOfExecution reads the first character of an Execution ID, which Cboe shows as nine digits in base 36.
+func kindOfExecution(id uint64) TradeKind {
+	const firstDigit = 36 * 36 * 36 * 36 * 36 * 36 * 36 * 36
+	switch id/firstDigit - 10 + 'A' {
+	case 'C', 'M', 'P': // an auction, the Cboe Market Close, and a periodic auction
+		return Auction
+	case 'R':
+		return Routed
+	}
+	return ""
 }

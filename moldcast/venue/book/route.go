@@ -54,7 +54,7 @@ func (bs *Books) route(m *Message) *Book {
 }
 
 // restatesBook has the ops after which a degraded book may become trusted again. The next loss must then visit all books.
-var restatesBook = [ops]bool{opQuote: true, opClear: true}
+var restatesBook = [ops]bool{opQuote: true, opClear: true, opClose: true}
 
 // routeLocal is the fast path of route. It handles a message that changes only its own book, and whose symbol is already
 // known. For any other message it does nothing, and isLocal is false.

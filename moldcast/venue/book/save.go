@@ -21,11 +21,11 @@ import (
 // decoder, or in Load, that must read the same values in the same order.
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 10
+const saveVersion = 11
 
 var (
 	errSaved   = errors.New("the saved books are damaged, or have another version or other definitions")
-	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected}
+	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected, Routed}
 )
 
 // Save returns the state of all books, without Checks. Config.Keep must be nil. Each book follows its

@@ -27,8 +27,9 @@ import (
 type NYSE struct{}
 
 const (
-	nyseHeader       = 16
-	nyseResetMessage = 1
+	nyseHeader        = 16
+	nyseResetMessage  = 1
+	nyseStreamMessage = 455 // begins each packet of XDP Options
 
 	nyseHeartbeat, nyseFailover, nyseOriginal, nyseReset = 1, 10, 11, 12
 	nyseResent, nyseResentPart                           = 13, 15
@@ -39,6 +40,9 @@ var (
 	errNYSEFlag  = errors.New("the delivery flag is unknown")
 	nyseMessages = layout{header: 4, length: func(m []byte) int { return int(le.Uint16(m)) }}
 )
+
+// ErrNYSEStreams refuses the packets of XDP Options. As one sequence, they would seem to lose and contradict messages.
+var ErrNYSEStreams = errors.New("it is NYSE XDP Options, whose streams share one group but have their own numbers; that is not supported")
 
 // Properties implements Framing.
 func (NYSE) Properties() Properties {
@@ -57,6 +61,9 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 	p.begin(b)
 	if err := checkSize(b, nyseHeader); err != nil {
 		return err
+	}
+	if len(b) >= nyseHeader+nyseMessages.header && le.Uint16(b[nyseHeader+2:]) == nyseStreamMessage {
+		return ErrNYSEStreams
 	}
 	flag := b[2]
 	switch flag {

@@ -253,6 +253,16 @@ func SpecTime(f Framing, datagram []byte) (sent moldcast.Stamp, hasTime bool) {
 	return moldcast.Stamp(min(s.time.get(datagram)*uint64(s.timeUnit), math.MaxInt64)), s.time.isSet()
 }
 
+// Checks counts the fields that must agree with a datagram: its size, its number of messages, and their lengths.
+func (s *FramingSpec) Checks() (n int) {
+	for _, f := range []field{s.size, s.count, s.length} {
+		if f.isSet() {
+			n++
+		}
+	}
+	return n
+}
+
 // ClaimedSize returns the size of the first datagram in b, as its count of messages gives it. It is 0 without a count.
 // If the messages have no length or do not fit, Parse refuses a datagram of that size.
 func (s *FramingSpec) ClaimedSize(b []byte) int {

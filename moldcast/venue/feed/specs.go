@@ -6,7 +6,7 @@ import "github.com/moldtape/moldtape/moldcast"
 // A field is OFFSET:WIDTH in bytes, and FIELD=VALUE is a condition. So sequence=0:8 is a number in the first 8 bytes, and
 // end=10:1=2 says that a packet ends the session if its byte 10 is 2. [NewFramingSpec] explains all keys.
 //
-// Some of these accept nearly any datagram, so an import chooses one only if the sequence numbers that it finds count up.
+// Some of these accept the datagrams of other venues, so an import needs more evidence before it chooses one.
 // The values of quiet (the longest pause of an idle feed) for Eurex, LSE and Euronext are assumptions.
 var FramingSpecs = []Framing{
 	// MIAX MACH 1.2e. Each message has its own number. A sender may restart under the same session number.

@@ -47,7 +47,7 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 	case f.Name == moldcast.DefaultFeed && AreITCH(messages):
 		return ITCH, calendar
 	case tables[f.Name] != nil:
-		p := tables[f.Name].orDialect(messages)
+		p := tableOf(f, sample).orDialect(messages)
 		if p.isDialect { // A schema may decode what the table cannot.
 			byScore := func(a, b *Protocol) int { return a.fitOf(messages).score - b.fitOf(messages).score }
 			p = slices.MaxFunc([]*Protocol{p, findSBE(f, schemas, messages)}, byScore)
@@ -61,6 +61,15 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 		return findSBE(f, schemas, messages), calendar
 	}
 	return nil, calendar
+}
+
+// tableOf returns the version of a feed's table that was in use when the venue sent the sample.
+func tableOf(f moldcast.Feed, sample []moldcast.Piece) *Protocol {
+	isOld := func(p moldcast.Piece) bool { return p.Header.Sent.IsSet() && p.Header.Sent < xdpUntil }
+	if f.Name == feed.NYSEName && slices.ContainsFunc(sample, isOld) {
+		return XDP
+	}
+	return tables[f.Name]
 }
 
 // scoreOfMessage is the score of a decoded message. If it has the length that it states, it gets one more, which decides a tie.
@@ -104,7 +113,7 @@ func (p *Protocol) orDialect(sample [][]byte) *Protocol {
 	}
 	dialect := *p
 	dialect.isDialect = true
-	dialect.Problem = fmt.Sprintf("%d of %d sampled messages do not fit today's %s for equities, so this is another dialect, and no message is decoded",
+	dialect.Problem = fmt.Sprintf("%d of %d sampled messages do not fit %s for equities, so this is another dialect, and no message is decoded",
 		s.undecoded, s.messages, p.Name)
 	return &dialect
 }

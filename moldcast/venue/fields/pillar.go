@@ -1,11 +1,37 @@
 package fields
 
-import "regexp"
+import (
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
 
 // Pillar is the Integrated Feed of NYSE's equities exchanges. See: NYSE Pillar Integrated
 // Feed Client Specification 2.5, and the Common Client Specification for the types below 100.
-var Pillar = newProtocol(Protocol{
-	Name: "NYSE Pillar Integrated", padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
+var Pillar = newNYSE("NYSE Pillar Integrated", condition1, field{"condition_2", 1, text}, field{"condition_3", 1, text}, field{"condition_4", 1, text})
+
+// XDP is that feed in the versions 2.1 to 2.3, whose trades have an ID in place of their conditions.
+var XDP = newNYSE("NYSE XDP Integrated", field{"db_exec_id", 4, unsigned})
+
+// xdpUntil is the beginning of 2022. Version 2.4 came in its first quarter, and no message says which version it has.
+const xdpUntil = 1_640_995_200 * moldcast.Stamp(time.Second)
+
+func newNYSE(name string, endOfTrade ...field) *Protocol {
+	p := nyse
+	p.Name = name
+	table := slices.Clone(pillarMessages)
+	for i, m := range table {
+		if slices.Contains(m.fields, printable) {
+			table[i].fields = slices.Concat(m.fields, endOfTrade)
+		}
+	}
+	return newProtocol(p, nil, table)
+}
+
+var nyse = Protocol{
+	padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
 	// Most messages name their symbol only by an index. Each symbol has its own decimals for prices of the kind scaled.
 	symbolSize: 11, KeyName: "symbol index", keys: []string{"symbol_index"}, hasScales: true,
 	// A message may end before these fields. Only the first packet of a symbol's refresh (snapshot) has them.
@@ -16,7 +42,7 @@ var Pillar = newProtocol(Protocol{
 		// Older versions of the feed have binary numbers where these characters are.
 		side: {pattern: regexp.MustCompile(`\A[BS]?\z`)}, condition1: {pattern: regexp.MustCompile(`\A[!-~]?\z`)},
 	},
-}, nil, pillarMessages)
+}
 
 var (
 	pillarDecimals = field{"price_decimals", 1, unsigned}
@@ -35,6 +61,7 @@ var (
 
 // pillarMessages has a row for each type of message: its code, its name, and its fields after the size and the type. A
 // field has a name, a size and a kind. They follow each other without padding, so newProtocol computes their offsets.
+// newNYSE adds the last fields of the two types that have the field printable.
 var pillarMessages = []message{
 	{1, "sequence_reset", []field{seconds, nanoseconds, {"product", 1, unsigned}, {"channel", 1, unsigned}}},
 	{2, "time", []field{{"system", 4, unsigned}, symbolSeq, seconds}},
@@ -63,7 +90,6 @@ var pillarMessages = []message{
 	{102, "delete_order", []field{nanoseconds, symbolIndex, symbolSeq, order, reserved}},
 	{103, "order_executed", []field{
 		nanoseconds, symbolIndex, symbolSeq, order, pillarTrade, pillarPrice, longSize, printable, reserved,
-		condition1, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
 	}},
 	{104, "replace_order", []field{
 		nanoseconds, symbolIndex, symbolSeq, order, {"new_order", 8, unsigned}, pillarPrice, longSize,
@@ -83,7 +109,6 @@ var pillarMessages = []message{
 	}},
 	{110, "hidden_trade", []field{
 		nanoseconds, symbolIndex, symbolSeq, pillarTrade, pillarPrice, longSize, printable,
-		condition1, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
 	}},
 	{111, "cross_trade", []field{nanoseconds, symbolIndex, symbolSeq, pillarTrade, pillarPrice, longSize, {"cross_type", 1, text}}},
 	{112, "trade_cancel", []field{nanoseconds, symbolIndex, symbolSeq, pillarTrade}},

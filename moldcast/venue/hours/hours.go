@@ -119,10 +119,12 @@ func (h *Holiday) UnmarshalText(text []byte) error {
 	if parts == nil {
 		return wrong
 	}
-	if _, err := time.Parse(time.DateOnly, parts[1]); err != nil {
-		return wrong
+	date, ok := ParseDate(parts[1])
+	if !ok {
+		misspelling := Misspelling(parts[1])
+		return cmp.Or(misspelling, wrong)
 	}
-	*h = Holiday{date: parts[1], close: parts[2]}
+	*h = Holiday{date: date, close: parts[2]}
 	return nil
 }
 

@@ -26,7 +26,8 @@ func AppendOrder(dst []byte, p *fields.Protocol, o *book.Order, symbol *book.Sym
 }
 
 var orderEncoders = map[*fields.Protocol]func([]byte, *book.Order, *book.Symbol) []byte{
-	fields.ITCH: appendITCHOrder, fields.PITCH: appendCboeOrder, fields.Pillar: appendNYSEOrder, fields.DEEPPlus: appendIEXOrder,
+	fields.ITCH: appendITCHOrder, fields.PITCH: appendCboeOrder, fields.Pillar: appendNYSEOrder,
+	fields.XDP: appendNYSEOrder, fields.DEEPPlus: appendIEXOrder,
 }
 
 // appendIEXOrder appends an Add Order of DEEP+ 1.04.
