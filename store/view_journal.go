@@ -199,14 +199,22 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 	if !ok {
 		return nil, ErrStale
 	}
-	pieces, err := r.readExtent(e, new(record.Scratch))
+	memory := reader.Journal
+	reader.Journal = nil
+	if memory == nil {
+		memory = new(record.Scratch)
+	}
+	memory.Reset()
+	pieces, err := r.readExtent(e, memory)
 	if err != nil {
 		return pieces, err
 	}
 	// A long read (View.Scan, which sets Reuse) must not displace the cached blocks that answer requests. It needs the cache
 	// only for an extent with gaps, which it reads again after each gap.
 	isReadOnce := reader.Reuse && record.Consecutive(pieces) == len(pieces)
-	if !isReadOnce {
+	if isReadOnce {
+		reader.Journal = memory
+	} else {
 		r.view.env.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
 	}
 	return pieces, nil

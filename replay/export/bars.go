@@ -214,7 +214,7 @@ func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recordin
 	return o.amendments, err
 }
 
-// eachTrade calls use for the trades from the beginning of the range to the end of the recording.
+// eachTrade calls use for the trades from the beginning of the range to the end of the recording. They may lack their prices.
 func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use func(*trade)) error {
 	cfg := x.TableConfig
 	cfg.Range.Next = math.MaxUint64
@@ -222,6 +222,7 @@ func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use
 	cfg.AllowHoles = true // Missing messages are left to the second pass, which reports those within the range.
 	pass := newTableExporter(rec, cfg, x.table)
 	pass.onTrade = use
+	pass.detail = book.OnlyTrades
 	return pass.readRange(ctx, rec)
 }
 

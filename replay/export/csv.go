@@ -1,7 +1,10 @@
 package export
 
 import (
+	"bytes"
+	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,7 +21,7 @@ type csvFile struct {
 func newCSV(w io.Writer, columns []column) *csvFile {
 	var names []string
 	for _, c := range columns {
-		names = append(names, string(appendQuoted(nil, c.name)))
+		names = append(names, string(appendQuoted(nil, []byte(c.name))))
 	}
 	return &csvFile{out: w, columns: columns, header: strings.Join(names, ",") + "\n"}
 }
@@ -38,17 +41,17 @@ func (e *csvEncoder) encode(rs *rows) error {
 	for i := range rs.count {
 		for j := range e.file.columns {
 			switch c := &e.file.columns[j]; {
-			case c.cell == text:
-				out = appendQuoted(out, rs.text(i, c))
 			case c.cell == word: // A word is a text of our own, which needs no quotes.
 				out = append(out, rs.text(i, c)...)
+			case c.isText():
+				out = appendQuoted(out, rs.text(i, c))
 			case c.optional && rs.isNull(i, c): // A null is an empty cell.
 			case c.cell == unsigned:
 				out = strconv.AppendUint(out, uint64(rs.number(i, c)), 10)
 			case c.cell == signed:
 				out = strconv.AppendInt(out, rs.number(i, c), 10)
 			case c.cell == double:
-				out = strconv.AppendFloat(out, rs.double(i, c), 'f', -1, 64)
+				out = appendDouble(out, rs.double(i, c))
 			default: // The cell is a time, in ns since 1970.
 				out = seconds[j].appendTime(out, time.Unix(0, rs.number(i, c)))
 			}
@@ -69,16 +72,37 @@ func (e *csvEncoder) commit() error {
 	return err
 }
 
+// appendDouble writes the shortest digits that mean f. Most doubles are prices with up to four decimals, for which integers
+// are several times as fast.
+func appendDouble(text []byte, f float64) []byte {
+	const scale, exactBelow = 10_000, 1e11 // No two numbers of 15 digits have the same double.
+	n := int64(f*scale + 0.5)
+	if f <= 0 || f >= exactBelow || float64(n)/scale != f {
+		return strconv.AppendFloat(text, f, 'f', -1, 64)
+	}
+	text = append(strconv.AppendInt(text, n/scale, 10), '.')
+	for rest, digit := n%scale, int64(scale/10); rest > 0; digit /= 10 {
+		text = append(text, byte('0'+rest/digit))
+		rest %= digit
+	}
+	return bytes.TrimSuffix(text, []byte("."))
+}
+
+var (
+	beginsFormula = [256]bool{'=': true, '+': true, '-': true, '@': true, '\t': true, '\r': true}
+	needsQuotes   = [256]bool{',': true, '"': true, '\r': true, '\n': true}
+)
+
 // appendQuoted writes a text from the feed as RFC 4180 says. An apostrophe keeps a spreadsheet
 // from running it as a formula.
-func appendQuoted(text []byte, s string) []byte {
-	if strings.IndexAny(s, "=+-@\t\r") == 0 {
-		s = "'" + s
+func appendQuoted(text, s []byte) []byte {
+	if len(s) > 0 && beginsFormula[s[0]] {
+		s = slices.Concat([]byte("'"), s)
 	}
-	if strings.ContainsAny(s, ",\"\r\n") {
-		s = `"` + strings.ReplaceAll(s, `"`, `""`) + `"`
+	if !slices.ContainsFunc(s, func(c byte) bool { return needsQuotes[c] }) {
+		return append(text, s...)
 	}
-	return append(text, s...)
+	return fmt.Appendf(text, `"%s"`, bytes.ReplaceAll(s, []byte(`"`), []byte(`""`)))
 }
 
 // A secondText caches the formatted date and second of a time column. Formatting is slow, and most rows have the same

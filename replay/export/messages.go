@@ -56,7 +56,11 @@ func (w *messageWriter) addColumns(s *schema) {
 		if isChannel || isDate {
 			field.Name += "_" // The name is taken.
 		}
-		w.columns = append(w.columns, s.columnFor(escape.Plain(field.Name), cellTypes[field.Type]))
+		cell := cellTypes[field.Type]
+		if field.IsTimeOfDay {
+			cell = uniqueText
+		}
+		w.columns = append(w.columns, s.columnFor(escape.Plain(field.Name), cell))
 	}
 }
 
@@ -70,10 +74,10 @@ func (w *messageWriter) write(ctx context.Context, t *table) error {
 			return err
 		}
 	}
-	// t.add keeps a failure to write in t.err, which then ends the loop.
+	// The table keeps a failure to write in t.err, which then ends the loop.
 	err := w.messages.Each(ctx, noteHole, func(values []fields.Value) error {
 		w.cells.set(w.columns, values)
-		t.add(w.cells.row)
+		addCells(t, w.cells.numbers, w.cells.texts)
 		report.Rows++
 		return t.err
 	})
@@ -97,21 +101,24 @@ var cellTypes = [...]cellType{
 // A messageRow turns the values of a message into cells. Any field may be null, and 0 is a valid value. So each number is
 // followed by a second one, which is 1 if the field is present. A row has a list of texts and a list of numbers, and a column's
 // index and presence are its places in those.
-type messageRow struct{ row row }
+type messageRow struct {
+	numbers []int64
+	texts   [][]byte
+}
 
 // columnFor finds or adds the column of a field. Feeds share a column if the name and the type are the same. If only the
 // name is, the new column gets an underscore.
 func (s *schema) columnFor(name string, cell cellType) column {
 	i := slices.IndexFunc(s.columns, func(c column) bool { return strings.EqualFold(c.name, name) })
-	if i >= 0 && s.columns[i].cell == cell {
+	if i >= 0 && cellNames[s.columns[i].cell] == cellNames[cell] {
 		return s.columns[i]
 	} else if i >= 0 {
 		return s.columnFor(name+"_", cell)
 	}
-	c, r := column{name: name, cell: cell, optional: true}, &s.messages.row
+	c, r := column{name: name, cell: cell, optional: true}, &s.messages
 	if c.isText() {
 		c.index = len(r.texts)
-		r.texts = append(r.texts, "")
+		r.texts = append(r.texts, nil)
 	} else {
 		c.index = len(r.numbers)
 		c.presence = c.index + 1
@@ -123,12 +130,15 @@ func (s *schema) columnFor(name string, cell cellType) column {
 
 // set fills the row with the values of one message. The cells of absent fields, and of other feeds' columns, stay null.
 func (m *messageRow) set(columns []column, values []fields.Value) {
-	clear(m.row.numbers)
-	clear(m.row.texts)
+	clear(m.numbers)
+	clear(m.texts)
 	for i := range values {
 		switch v, c := &values[i], &columns[i]; v.Type {
 		case fields.Text:
-			m.row.texts[c.index] = escape.Plain(string(v.Text)) // DuckDB refuses a whole file for invalid UTF-8.
+			m.texts[c.index] = v.Text
+			if slices.ContainsFunc(v.Text, escape.IsUnprintable) { // DuckDB refuses a whole file for invalid UTF-8.
+				m.texts[c.index] = []byte(escape.Plain(string(v.Text)))
+			}
 		case fields.Decimal:
 			m.setNumber(c, doubleCell(v.Float()))
 		case fields.Instant:
@@ -140,6 +150,6 @@ func (m *messageRow) set(columns []column, values []fields.Value) {
 }
 
 func (m *messageRow) setNumber(c *column, n int64) {
-	m.row.numbers[c.index] = n
-	m.row.numbers[c.presence] = 1
+	m.numbers[c.index] = n
+	m.numbers[c.presence] = 1
 }

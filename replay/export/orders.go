@@ -1,8 +1,7 @@
 package export
 
 import (
-	"slices"
-
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 )
@@ -17,25 +16,26 @@ import (
 // written.
 type orderEvent struct {
 	book.OrderEvent
-	message       books.Message
+	seq           moldcast.Seq
+	time, arrival moldcast.Stamp
+	index         int // of its book
 	tradeID       uint64
 	status        book.Status // after the event
 	symbol, fault string      // fault says why the book may be wrong, or is ""
 }
 
 func orderEventOf(b *book.Book, m books.Message, e book.OrderEvent) orderEvent {
-	return orderEvent{OrderEvent: e, message: m, status: b.Status(), symbol: b.Symbol, fault: b.Fault}
+	return orderEvent{OrderEvent: e, seq: m.Seq, time: m.Venue, arrival: m.Arrival, index: b.Index, status: b.Status(), symbol: b.Symbol, fault: b.Fault}
 }
 
 // writeOrderEvent writes the cells at the indexes that columnsOf[Orders] names.
 func (x *tableExporter) writeOrderEvent(e *orderEvent) {
-	m := e.message
 	// The last number of the row is a flag, and no column. If it is 0, the column "remaining" is null, as it must be for an
 	// unknown order. Only such an order has an empty side, so the length of the side serves as that flag.
 	hasRemaining := int64(len(e.Side))
 	x.write(row{
 		[]int64{
-			int64(m.Seq), int64(m.Venue), int64(m.Arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
+			int64(e.seq), int64(e.time), int64(e.arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
 			int64(e.ID), int64(e.NewID), int64(e.tradeID), hasRemaining,
 		},
 		[]string{e.symbol, string(e.Action), string(e.Side), string(e.status)},
@@ -46,11 +46,15 @@ func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 // restores their order.
 func (x *tableExporter) watchOrders() {
 	bs := x.reader.Books
-	statuses := slices.Repeat([]book.Status{book.OK}, book.MaxBooks) // the last written status, by Book.Index
+	statuses := byBook[book.Status]{initial: book.OK} // the last written ones
 	for _, b := range bs.All() {
-		statuses[b.Index] = b.Status()
+		*statuses.of(b.Index) = b.Status()
 	}
-	events := newResequencer(bs, x.writeOrderEvent)
+	write := func(e *orderEvent) {
+		*statuses.of(e.index) = e.status
+		x.writeOrderEvent(e)
+	}
+	events := newResequencer(bs, write)
 	// position is the index of the message in the batch that the books are applying.
 	bs.Watch = func(e *book.Event, position int) {
 		if concernsOrder := e.Order.Action != ""; !concernsOrder {
@@ -61,7 +65,6 @@ func (x *tableExporter) watchOrders() {
 		if e.Trade != nil {
 			event.tradeID = e.Trade.ID
 		}
-		statuses[e.Book.Index] = event.status
 		events.add(position, event)
 	}
 	// Some messages concern all books, and so do missing messages. They give a row for each book that they have cleared, or
@@ -72,9 +75,8 @@ func (x *tableExporter) watchOrders() {
 			action = book.Clear
 		}
 		for _, b := range bs.All() {
-			if action == book.Clear || b.Status() != statuses[b.Index] {
-				statuses[b.Index] = b.Status()
-				x.writeOrderEvent(new(orderEventOf(b, m, book.OrderEvent{Action: action})))
+			if action == book.Clear || b.Status() != *statuses.of(b.Index) {
+				write(new(orderEventOf(b, m, book.OrderEvent{Action: action})))
 			}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // A parquetFile is the format that writes a table as Parquet, with one row group for each chunk of rows. It uses only what
-// all readers know: pages of version 1, plain numbers, and dictionaries for text. fastparquet, for example, reads delta
+// all readers know: pages of version 1, plain values, and dictionaries for text. fastparquet, for example, reads delta
 // encoding wrongly, and reports no error.
 type parquetFile struct {
 	writer  *parquet.GenericWriter[any]
@@ -49,6 +49,8 @@ func (c column) node() (n parquet.Node) {
 		n = parquet.TimestampAdjusted(parquet.Nanosecond, hasZone)
 	case double:
 		n = parquet.Leaf(parquet.DoubleType)
+	case uniqueText:
+		n = parquet.Encoded(parquet.String(), &parquet.Plain)
 	default:
 		n = parquet.Encoded(parquet.String(), &parquet.RLEDictionary)
 	}
@@ -70,7 +72,6 @@ type rowGroup struct {
 	writer  *parquet.ConcurrentRowGroupWriter
 	columns []column
 	values  []parquet.Value
-	text    []byte // holds the bytes of the texts in values
 }
 
 func (g *rowGroup) encode(rs *rows) error {
@@ -90,34 +91,24 @@ func (g *rowGroup) encode(rs *rows) error {
 
 // setValues fills g.values with the cells of the column with this index, from the row first on.
 func (g *rowGroup) setValues(rs *rows, first, index int) {
-	const notRepeated, defined = 0, 1 // Parquet's repetition and definition levels of an optional value that is not null
+	const notRepeated = 0 // Parquet's repetition level
 	c := &g.columns[index]
-	g.text = g.text[:0]
-	for i := range g.values {
-		switch {
-		case c.isText():
-			g.values[i] = g.textValue(rs.text(first+i, c))
-		case c.cell == double:
-			g.values[i] = parquet.DoubleValue(rs.double(first+i, c))
-		default:
-			g.values[i] = parquet.Int64Value(rs.number(first+i, c))
-		}
-	}
-	if !c.optional {
-		return
+	defined := 0 // its definition level for a value that is not null
+	if c.optional {
+		defined = 1
 	}
 	for i := range g.values {
-		if rs.isNull(first+i, c) {
+		switch row := first + i; {
+		case c.optional && rs.isNull(row, c):
 			g.values[i] = parquet.NullValue()
-		} else {
-			g.values[i] = g.values[i].Level(notRepeated, defined, index)
+		case c.isText():
+			g.values[i] = parquet.ByteArrayValue(rs.text(row, c)).Level(notRepeated, defined, index)
+		case c.cell == double:
+			g.values[i] = parquet.DoubleValue(rs.double(row, c)).Level(notRepeated, defined, index)
+		default:
+			g.values[i] = parquet.Int64Value(rs.number(row, c)).Level(notRepeated, defined, index)
 		}
 	}
-}
-
-func (g *rowGroup) textValue(s string) parquet.Value {
-	g.text = append(g.text, s...)
-	return parquet.ByteArrayValue(g.text[len(g.text)-len(s):])
 }
 
 func (g *rowGroup) commit() error {

@@ -112,13 +112,19 @@ func (x *tableExporter) watchBooks() {
 // events in any order. Each message of the batch has its own slot, which needs no lock. After the batch, the filled slots
 // are passed on in order.
 type resequencer[T any] struct {
-	has    [book.MaxQueued]bool
-	values [book.MaxQueued]T
+	has    []bool
+	values []T
 }
 
 // newResequencer returns a resequencer that passes its values to use whenever bs has finished a batch.
 func newResequencer[T any](bs *book.Books, use func(*T)) *resequencer[T] {
-	m := new(resequencer[T])
+	m := &resequencer[T]{make([]bool, 1), make([]T, 1)} // A message that is applied at once has the position 0.
+	bs.Flushing = func(messages int) {
+		if messages > len(m.has) {
+			size := min(2*messages, book.MaxQueued)
+			*m = resequencer[T]{make([]bool, size), make([]T, size)}
+		}
+	}
 	bs.Flushed = func(messages int) {
 		for i, has := range m.has[:messages] {
 			if has {
@@ -135,6 +141,19 @@ func (m *resequencer[T]) add(position int, value T) {
 	m.values[position] = value
 }
 
+// byBook has a value for each Book.Index.
+type byBook[T any] struct {
+	values  []T
+	initial T
+}
+
+func (m *byBook[T]) of(index int) *T {
+	for len(m.values) <= index {
+		m.values = append(m.values, m.initial)
+	}
+	return &m.values[index]
+}
+
 // A trade is a book.Trade with what a table needs of its message and its book.
 type trade struct {
 	book.Trade
@@ -145,6 +164,7 @@ type trade struct {
 
 func (x *tableExporter) watchTrades(use func(*trade)) {
 	clock := x.report.Clock
+	x.reader.Books.Detail = max(book.OnlyOrders, x.detail)
 	// Few messages are trades. Pointers keep the resequencer small, and so it stays in the cache.
 	trades := newResequencer(x.reader.Books, func(t **trade) { use(*t) })
 	x.reader.Books.Watch = func(e *book.Event, position int) {
@@ -166,6 +186,7 @@ type quote struct {
 	leading       [3]int64 // seq, time, and then the arrival for Quotes or the level for Book
 	sides         sides
 	symbol, fault string
+	index         int // of its book
 }
 
 // sides has the bid and the ask of one level, and the status of their book.
@@ -176,7 +197,7 @@ type sides struct {
 
 func quoteOf(b *book.Book, m books.Message) quote {
 	leading := [3]int64{int64(m.Seq), int64(m.Venue), int64(m.Arrival)}
-	return quote{leading, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault}
+	return quote{leading, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault, b.Index}
 }
 
 func (x *tableExporter) writeQuote(q *quote) {
@@ -191,21 +212,22 @@ func (x *tableExporter) writeQuote(q *quote) {
 
 // watchQuotes writes a row whenever the best prices or the status of a book change.
 func (x *tableExporter) watchQuotes() {
-	written := slices.Repeat([]sides{{status: book.OK}}, book.MaxBooks) // the last row of each book, by Book.Index
-	quotes := newResequencer(x.reader.Books, x.writeQuote)
+	written := byBook[sides]{initial: sides{status: book.OK}} // the last row of each book
+	write := func(q *quote) {
+		*written.of(q.index) = q.sides
+		x.writeQuote(q)
+	}
+	quotes := newResequencer(x.reader.Books, write)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if m := e.Message; e.Quote { // The best prices or the status have changed.
-			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival})
-			written[e.Book.Index] = q.sides
-			quotes.add(position, q)
+			quotes.add(position, quoteOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival}))
 		}
 	}
 	// Some messages concern all books, and so do missing messages. They give a row for each book that now differs.
 	x.onAll = func(m books.Message) {
 		for _, b := range x.reader.Books.All() {
-			if q := quoteOf(b, m); q.sides != written[b.Index] {
-				written[b.Index] = q.sides
-				x.writeQuote(&q)
+			if q := quoteOf(b, m); q.sides != *written.of(b.Index) {
+				write(&q)
 			}
 		}
 	}
@@ -217,7 +239,7 @@ func (x *tableExporter) writeLevels(b *book.Book, at moldcast.Stamp) {
 	// An empty book has a row too, so that its previous sample does not look current.
 	for i := range max(1, len(bids), len(asks)) {
 		leading := [3]int64{int64(b.Seq), int64(at), int64(i + 1)}
-		x.writeQuote(&quote{leading, sides{levelAt(bids, i), levelAt(asks, i), b.Status()}, b.Symbol, b.Fault})
+		x.writeQuote(&quote{leading, sides{levelAt(bids, i), levelAt(asks, i), b.Status()}, b.Symbol, b.Fault, b.Index})
 	}
 }
 

@@ -19,15 +19,17 @@ const maxSampled = moldcast.Stamp(8 * 24 * time.Hour)
 //
 // It cannot just write all books when the first message after 10:00:01 appears. In some feeds, only the messages of each
 // symbol are in the order of time, so another symbol's message from 10:00:00.9 may still follow. A book's samples are
-// therefore written just before its own next change, or once the feed is books.MaxDisorder past them.
+// therefore written just before its own next change, or once no later message can precede them.
 type sampler struct {
 	every   moldcast.Stamp
 	write   func(b *book.Book, at moldcast.Stamp)
 	fileErr *error // the first error of the table's file, which ends the sampling
 	books   *book.Books
+	before  func(*book.Book) // is beforeChange, whose method value would be allocated each time
 
 	from, to moldcast.Stamp // the time of the first sample, and the time before which the samples end
 	next     moldcast.Stamp // All earlier samples of all books are written.
+	newest   moldcast.Stamp // of all written samples
 	now      moldcast.Stamp // the time of the current message, but at most to
 	all      []*sampled
 	byBook   map[*book.Book]*sampled
@@ -57,7 +59,8 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 	s.to = to
 	s.next = s.from
 	s.books = bs
-	bs.Before = s.beforeChange
+	s.before = s.beforeChange
+	bs.Before = s.before
 	for _, b := range bs.All() {
 		s.beforeChange(b) // It registers the book.
 	}
@@ -74,7 +77,18 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 		return fmt.Errorf("message %d has the time %v, which is days after the first sample; --to-seq %d ends before it",
 			m.Seq, m.Time.Time().UTC().Format(time.RFC3339), m.Seq-1)
 	}
-	return s.writeAllBefore(ctx, s.now-books.MaxDisorder)
+	disorder := r.Clock - r.Earliest()
+	return s.writeAllBefore(ctx, s.now-disorder)
+}
+
+// queueUntilNext applies the ordinary messages below end that precede the next sample, unless they may be late for an
+// earlier one. Those need no look at their books.
+func (s *sampler) queueUntilNext(r *books.Reader, end moldcast.Seq) {
+	if s.newest < r.Clock {
+		s.books.Before = func(*book.Book) {}
+		r.QueueRun(end, min(s.next, s.to), unwatched)
+		s.books.Before = s.before
+	}
 }
 
 // finish writes the samples up to and including the time of the latest message.
@@ -123,5 +137,6 @@ func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 		s.write(one.book, one.next)
 		one.book.Fault = fault // A dispute degrades only the samples within it, and not the book.
 		one.last = one.next
+		s.newest = max(s.newest, one.last)
 	}
 }

@@ -125,6 +125,7 @@ type tableExporter struct {
 	table  *table // the file
 
 	onTrade func(*trade)        // receives the trades for Bars
+	detail  book.Detail         // that onTrade needs
 	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
 	sampler *sampler            // nil unless the rows are samples
 }
@@ -260,8 +261,10 @@ func (x *tableExporter) writeRows(ctx context.Context) error {
 		if err := x.apply(ctx, m); err != nil {
 			return err
 		}
-		// This is a fast path for the ordinary messages that follow. A sampler must see each message, and so cannot use it.
-		if x.sampler == nil && r.Clock >= x.From {
+		// These are fast paths for the ordinary messages that follow.
+		if x.sampler != nil {
+			x.sampler.queueUntilNext(r, x.Range.Next)
+		} else if r.Clock >= x.From {
 			r.QueueRun(x.Range.Next, x.To, watched)
 		}
 	}

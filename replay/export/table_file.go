@@ -40,7 +40,7 @@ type table struct {
 	err       error                 // the first one
 	progress  func(done, total uint64)
 
-	channel     string          // of the next rows
+	channel     string          // of the next rows, if the table has that column
 	isContinued bool            // the next TablePart is of that channel too
 	bars        map[barKey]*bar // the unfinished rows of the table Bars; a bar may have trades of two TableParts
 }
@@ -86,8 +86,10 @@ func WriteTable(ctx context.Context, progress func(done, total uint64), parts ..
 	t := newTable(out.Writer, first.Config.Format, schemaOf(parts), first.workers)
 	t.progress = progress
 	for i, p := range parts {
-		t.channel = p.ref.Channel
-		t.isContinued = i+1 < len(parts) && parts[i+1].ref.Channel == t.channel
+		if p.Config.HasChannel {
+			t.channel = p.ref.Channel
+		}
+		t.isContinued = i+1 < len(parts) && parts[i+1].ref.Channel == p.ref.Channel
 		if err := p.write(ctx, t); err != nil {
 			return fmt.Errorf("%v: %w", p.ref, err)
 		}
@@ -138,11 +140,13 @@ func newTable(w io.Writer, f capfile.Format, s *schema, workers int) *table {
 	return t
 }
 
-// add copies the cells of r into the current chunk. When that is full, it is passed on to be encoded, and a finished chunk
+func (t *table) add(r row) { addCells(t, r.numbers, r.texts) }
+
+// addCells copies a row into the current chunk. When that is full, it is passed on to be encoded, and a finished chunk
 // is committed and reused if there is one.
-func (t *table) add(r row) {
+func addCells[T string | []byte](t *table, numbers []int64, texts []T) {
 	p := t.current
-	p.rows.add(t.channel, r)
+	addRow(&p.rows, t.channel, numbers, texts)
 	if p.rows.count < t.chunkRows {
 		return
 	}

@@ -200,6 +200,10 @@ func isFile(name string) bool {
 // longRead is the estimated size of an archive, in bytes, from which a user waits for the import of its files.
 const longRead = 64 << 20
 
+// temporaryJournal is how much a temporary archive keeps uncompressed. Compressing would take as long as all the rest. A journal
+// also ends at a quarter of the free space, and is then compressed in the background.
+const temporaryJournal = 16 << 30
+
 // otherFolder ends the messages about a lack of temporary space.
 const otherFolder = "set TMPDIR to a folder with more space, or run `moldtape import --archive DIR FILE`"
 
@@ -212,7 +216,6 @@ func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (
 	}
 	isLong := needed >= longRead
 	job.isTemporary = true
-	// Full journals are sealed in the background, which saves space. Sealing the last ones would mostly cost time.
 	job.skipsLastSeal = !job.showsStorage
 	a, names, err := e.importInto(ctx, dir, job)
 	if errors.Is(err, store.ErrDiskFull) {
@@ -289,6 +292,7 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 		options := store.Options{Batch: true, Temporary: job.isTemporary, MinFree: cfg.Reserve.On(dir), Log: e.log}
 		if job.isTemporary { // The command reports a failure. The log would promise retries, although the archive is deleted.
 			options.Log = slog.New(slog.DiscardHandler)
+			options.SegmentSize = temporaryJournal
 		}
 		return store.OpenWriter(dir, options)
 	}

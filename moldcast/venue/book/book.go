@@ -154,6 +154,16 @@ func (c Config) IsCME() bool { return c.Definition != nil }
 
 func (c Config) venue() *venue { return cmp.Or(venues[c.Protocol], cmeVenue) }
 
+// A Detail says how much of the books is built. A caller that looks only at trades saves time with a lower one.
+type Detail uint8
+
+// The details, from the highest to the lowest.
+const (
+	AllLevels  Detail = iota
+	OnlyOrders        // Trades and faults are right, but the levels of a feed with orders are not kept up.
+	OnlyTrades        // Queue drops all other changes. A trade has its symbol, time, ID and kind, but may lack its price.
+)
+
 // Books holds the order books of one feed, or of the shard of its symbols that Config.Keep selects. The caller passes each
 // message in sequence order to Apply or Queue, and each hole to Lose.
 type Books struct {
@@ -161,10 +171,13 @@ type Books struct {
 	Nameless uint64      // trades whose symbol is unknown, so that they may be of this shard
 	Before   func(*Book) // is called with each new book, and before a change of a book is applied or queued
 
+	Detail Detail // It may be lowered at any time, but not raised again.
+
 	// Flush calls Watch just after it has applied a message that was queued as watched, perhaps on several goroutines at
-	// once. The position counts the messages of that Flush from 0. At its end, Flush calls Flushed with their number.
-	Watch   func(e *Event, position int)
-	Flushed func(messages int)
+	// once. The position counts the messages of that Flush from 0. Flush calls Flushing with their number at its
+	// beginning, and Flushed at its end.
+	Watch             func(e *Event, position int)
+	Flushing, Flushed func(messages int)
 
 	cfg        Config
 	venue      *venue
@@ -192,7 +205,7 @@ type Books struct {
 // New returns the books before message 1.
 func New(cfg Config) *Books {
 	bs := &Books{
-		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
+		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushing: func(int) {}, Flushed: func(int) {},
 		cfg: cfg, venue: cfg.venue(), bySymbol: map[string]*Book{}, slots: map[uint64]int{},
 		listings: make([]listing, 1), // Slot 0 is for messages whose key is unknown.
 		day:      day{fault: cfg.venue().firstFault},

@@ -270,6 +270,9 @@ func (l *lane) setShares(b *Book, slot int, o order, shares uint32) {
 
 // addToLevel adds shares, which may be negative, to the level of an order. It reports whether the book had room for it.
 func (l *lane) addToLevel(b *Book, o order, shares int64) bool {
+	if l.books.Detail != AllLevels {
+		return true
+	}
 	at := b.find(o.side, o.price)
 	return l.setLevel(b, at, Change{o.side, Level{o.price, at.size + uint64(shares)}})
 }

@@ -115,6 +115,9 @@ func (bs *Books) QueueLocal(m *Message, watched bool) bool {
 }
 
 func (bs *Books) enqueue(to target, m *Message, watched bool) {
+	if bs.Detail == OnlyTrades && tradeKindOf[m.op] == "" {
+		return
+	}
 	if len(bs.queue) == cap(bs.queue) {
 		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // Growing fourfold leaves less garbage than append.
 	}
@@ -149,6 +152,7 @@ func (bs *Books) Flush() {
 	if len(bs.queue) >= minParallel { // Otherwise the lanes run one after the other.
 		running.Workers = bs.cfg.Workers
 	}
+	bs.Flushing(len(bs.queue))
 	bs.distribute()
 	busy := bs.busy
 	// The busiest lane begins first, so that all cores end together.

@@ -173,7 +173,8 @@ func (bs *Books) startSystemHours() {
 	bs.changeAll(func(b *Book) {
 		b.halts |= d.released &^ b.statedAfter(0) // all but the halts that any message has stated for b
 		haltsKnown := d.lastLoss == 0 || b.statedAfter(d.lastLoss) == tradingHalt|operationalHalt
-		if b.Len() == 0 && haltsKnown {
+		isEmpty := b.orders.count == 0 && (bs.venue.hasOrders || b.Len() == 0)
+		if isEmpty && haltsKnown {
 			b.Fault = ""
 		}
 	})

@@ -15,6 +15,8 @@ import (
 type Column struct {
 	Name string
 	Type Type
+
+	IsTimeOfDay bool // It is a Text that differs in nearly each row.
 }
 
 // A Table turns the messages of one type into rows with fixed columns, for an export.
@@ -29,11 +31,11 @@ type Column struct {
 type Table struct {
 	Columns []Column
 
-	selector *Selector
-	columnOf map[*slot]int  // A slot is a field of one layout, which describes a type of message or a group.
-	byPath   map[Column]int // by path and type, so that several versions of a schema share their columns
-	taken    names          // the names of the columns so far
-	row      []Value        // reused for each row
+	selector  *Selector
+	columnsOf map[*layout][]int // the column of each field of a type of message, or of a group
+	byPath    map[Column]int    // by path and type, so that several versions of a schema share their columns
+	taken     names             // the names of the columns so far
+	row       []Value           // reused for each row
 
 	groupColumn, entryColumn int
 }
@@ -56,7 +58,7 @@ func NewTable(s *Selector) (*Table, error) {
 	if len(layouts) == 0 {
 		return nil, fmt.Errorf("--type: no table or schema describes this type of %s; `moldtape cat` prints its bytes", s.protocol.Name)
 	}
-	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{}}
+	t := &Table{selector: s, columnsOf: map[*layout][]int{}, byPath: map[Column]int{}, taken: names{}}
 	t.column(ownPath, "seq", Unsigned)
 	t.column(ownPath, "arrival", Instant)
 	t.addColumns(cmp.Or(s.protocol.framing, bareFraming).packet, "packet") // the fields of the packet header, if the feed stores one
@@ -70,19 +72,22 @@ func NewTable(s *Selector) (*Table, error) {
 // column returns the index of a column, which it adds if it is new. The path names the groups that enclose the field, and so
 // tells fields with equal names apart.
 func (t *Table) column(path, name string, typ Type) int {
-	key := Column{path + "/" + name, typ}
+	key := Column{Name: path + "/" + name, Type: typ}
 	if _, exists := t.byPath[key]; !exists {
 		t.byPath[key] = len(t.Columns)
-		t.Columns = append(t.Columns, Column{t.taken.unique(name), typ})
+		t.Columns = append(t.Columns, Column{Name: t.taken.unique(name), Type: typ})
 	}
 	return t.byPath[key]
 }
 
 func (t *Table) addColumns(l *layout, path string) {
-	for i := range l.slots {
-		s := &l.slots[i]
-		t.columnOf[s] = t.column(path, s.name, typeOfKind[s.kind])
+	var columns []int
+	for _, s := range l.slots {
+		i := t.column(path, s.name, typeOfKind[s.kind])
+		t.Columns[i].IsTimeOfDay = s.kind == timeOfDay
+		columns = append(columns, i)
 	}
+	t.columnsOf[l] = columns
 	for _, p := range l.parts {
 		if p.group != nil { // Any other part is a text of variable length, which is among the slots.
 			t.groupColumn = t.column(ownPath, "group", Text)
@@ -102,7 +107,9 @@ func (t *Table) Rows(m *Message, visit func(row []Value)) {
 	if d.problem != "" {
 		return
 	}
-	clear(t.row)
+	for i := range t.row { // The values keep the memory of their texts.
+		t.row[i].Type = Null
+	}
 	t.row[seqColumn] = Value{Type: Unsigned, Number: uint64(m.Seq)}
 	t.row[arrivalColumn] = instantOf(m.Arrival)
 	if len(d.headers) > 0 {
@@ -117,13 +124,12 @@ func instantOf(at moldcast.Stamp) Value {
 }
 
 func (t *Table) fill(e *entry, m *Message) {
-	for i := range e.slots {
-		e.read(&t.row[t.columnOf[&e.slots[i]]], &e.slots[i], m.meaning)
+	for i, column := range t.columnsOf[e.layout] {
+		e.read(&t.row[column], &e.slots[i], m.meaning)
 	}
 }
 
-// rows visits the rows of e, which is a message or an entry of a group. It then sets the columns of e to Null again, so that
-// they do not show in the rows of another group.
+// rows visits the rows of e, which is a message or an entry of a group.
 func (t *Table) rows(e *entry, m *Message, visit func([]Value)) {
 	t.fill(e, m)
 	hasEntries := false
@@ -137,12 +143,12 @@ func (t *Table) rows(e *entry, m *Message, visit func([]Value)) {
 			t.row[t.groupColumn] = Value{Type: Text, Text: append(t.row[t.groupColumn].Text[:0], child.name...)}
 			t.row[t.entryColumn] = Value{Type: Unsigned, Number: uint64(i + 1)}
 			t.rows(child, m, visit)
+			for _, column := range t.columnsOf[child.layout] { // They must not show in the rows of another group.
+				t.row[column].Type = Null
+			}
 		}
 	}
 	if !hasEntries {
 		visit(t.row)
-	}
-	for i := range e.slots {
-		t.row[t.columnOf[&e.slots[i]]].Type = Null
 	}
 }

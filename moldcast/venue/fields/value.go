@@ -91,20 +91,30 @@ var typeOfKind = [...]Type{
 
 // A Value is the content of a field.
 type Value struct {
-	Type   Type
-	Number uint64
-	Text   []byte
-	nanos  int64 // An instant has its seconds in Number, because venues use the year 9999 for never.
+	Type     Type
+	Number   uint64
+	Text     []byte
+	decimals int   // by which Number is divided in a Decimal, or 0 if only Text has the value
+	nanos    int64 // An instant has its seconds in Number, because venues use the year 9999 for never.
 }
 
 // Float returns the float64 that is nearest to a Decimal.
 func (v *Value) Float() float64 {
+	const exactBelow, exactPowers = 1 << 53, 22
+	if v.Number < exactBelow && 0 < v.decimals && v.decimals <= exactPowers { // Both numbers are exact, so the quotient is the nearest.
+		return float64(v.Number) / math.Pow10(v.decimals)
+	}
 	f, _ := strconv.ParseFloat(string(v.Text), 64) // The digits are our own.
 	return f
 }
 
 // Stamp returns an Instant. One after the year 2262 becomes the latest Stamp.
-func (v *Value) Stamp() moldcast.Stamp { return moldcast.Stamp(v.time().Sub(time.Unix(0, 0))) }
+func (v *Value) Stamp() moldcast.Stamp {
+	if v.Number < math.MaxInt64/uint64(time.Second) { // This is much faster, and cannot overflow.
+		return moldcast.Stamp(int64(v.Number)*int64(time.Second) + v.nanos)
+	}
+	return moldcast.Stamp(v.time().Sub(time.Unix(0, 0)))
+}
 
 func (v *Value) time() time.Time { return time.Unix(int64(v.Number), v.nanos) }
 
@@ -115,6 +125,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) {
 	n := s.number(raw)
 	v.Type = typeOfKind[s.kind]
 	v.Number = n
+	v.decimals = 0
 	v.Text = v.Text[:0]
 	if raw == nil || s.nullable && n == s.null {
 		v.Type = Null
@@ -124,9 +135,11 @@ func (e *entry) read(v *Value, s *slot, m *meaning) {
 	case text:
 		v.Text = append(v.Text, bytes.TrimRight(raw, s.padding)...)
 	case decimal, price2, price4, price8:
-		v.Text = appendDecimal(v.Text, n, s.signed, -e.scaleOf(s, -s.decimals))
+		v.decimals = -e.scaleOf(s, -s.decimals)
+		v.Text = appendDecimal(v.Text, n, s.signed, v.decimals)
 	case scaled: // a price with the decimals of its symbol
-		v.Text = appendDecimal(v.Text, n, s.signed, m.decimals)
+		v.decimals = m.decimals
+		v.Text = appendDecimal(v.Text, n, s.signed, v.decimals)
 		v.nullUnless(m.hasDecimals)
 	case unscaled: // the same price as an integer, which is shown only while those decimals are unknown
 		v.nullUnless(!m.hasDecimals)

@@ -15,6 +15,9 @@ type Reader struct {
 	Workers int  // how many cores may decode blocks; below 2, the caller decodes them itself
 	Reuse   bool // the caller needs a block only until it reads another
 
+	// Journal is the memory of the last extent that the caller has read from a journal, if the next one may overwrite it.
+	Journal *record.Scratch
+
 	first   *record.Scratch // the memory for the first block, or nil
 	current decoded
 	ahead   ordered.Queue[decoded] // the blocks that follow current
