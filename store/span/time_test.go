@@ -46,6 +46,10 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		{"yesterday in the zone", "yesterday 09:30", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-24T14:30:00Z"},
 		{"a date and a time", "2026-12-23T09:30", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T14:30:00Z"},
 		{"a date", "2026-12-23", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T05:00:00Z"},
+		{"a date with slashes", "2026/07/13 09:30", "2020-01-01 00:00", "2020-01-02 00:00", "2026-07-13T13:30:00Z"},
+		{"a date without zeros", "2026-7-3", "2020-01-01 00:00", "2020-01-02 00:00", "2026-07-03T04:00:00Z"},
+		{"as pandas prints it", "2020-01-30 12:30:00.5+00:00", "2020-01-01 00:00", "2020-01-02 00:00", "2020-01-30T12:30:00.5Z"},
+		{"nanoseconds since 1970", "1580387400000000001", "2020-01-01 00:00", "2020-01-02 00:00", "2020-01-30T12:30:00.000000001Z"},
 		{"RFC 3339 ignores the zone", "2026-12-23T09:30:00+01:00", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T08:30:00Z"},
 	} {
 		typed, err := ParseTime(c.typed)
@@ -63,7 +67,7 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 	if got := twice.At(now.In(zoneOf(t, "Europe/Berlin"))).UTC(); got.Hour() != 0 {
 		t.Errorf("02:30 in Berlin is %v", got)
 	}
-	for _, wrong := range []string{"", "noon", "25:00", "9", "yesterday noon", "09:30 yesterday", "2026-13-01", "9999-01-01", "0001-01-01T00:00:00Z"} {
+	for _, wrong := range []string{"", "noon", "25:00", "9", "yesterday noon", "09:30 yesterday", "2026-13-01", "9999-01-01", "07/08/2026", "0001-01-01T00:00:00Z"} {
 		if _, err := ParseTime(wrong); err == nil {
 			t.Errorf("%q is accepted", wrong)
 		}

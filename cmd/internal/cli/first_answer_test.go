@@ -1,12 +1,19 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -105,6 +112,52 @@ func TestImportOfAPlantListsOnlyItsFaults(t *testing.T) {
 	datagrams = append(datagrams, dataOf("S7", datagrams[7].to, 2, 3, 1, "m"))
 	out, _ := mustExit(t, 0, archiveDir(t), "import", captureFile(t, "x.pcap", datagrams...))
 	if strings.Count(out, "\n") != 5 || !strings.Contains(out, "/S7  1..3  2 new, 0 duplicates, 1 hole: 2..2") {
+		t.Error(out)
+	}
+}
+
+func TestAFileThatCannotBeReadNamesACommandThatHelps(t *testing.T) {
+	t.Parallel()
+	good, _ := os.ReadFile(captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1)))
+	const linkTypeAt, protocolAt = 20, 24 + 16 + 14 + 9
+	erf, tcp := slices.Clone(good), slices.Clone(good)
+	erf[linkTypeAt] = 197
+	tcp[protocolAt] = 6
+	binary.BigEndian.PutUint16(tcp[protocolAt+1:], binary.BigEndian.Uint16(good[protocolAt+1:])+17-6) // the IP checksum
+	largeXZ, _ := hex.DecodeString("fd377a585a000004e6d6b44602002101250000003b787b41e014bb04e15d0026")
+	for want, content := range map[string][]byte{
+		"Endace ERF.*editcap":          erf,
+		"only TCP.*tcpdump":            tcp,
+		"limit of 128 MiB.*xz -dc":     largeXZ,
+		"zeros in place of a record: ": slices.Concat(good, make([]byte, 64)),
+	} {
+		if _, errs := mustExit(t, 1, archiveDir(t), "verify", tempFile(t, "x.pcap", content)); !regexp.MustCompile(want).MatchString(errs) {
+			t.Errorf("want %s: %s", want, errs)
+		}
+	}
+}
+
+// A command that read through these 100 GiB would exceed the time limit of the tests.
+func TestCompressedZerosAreDamageAtOnce(t *testing.T) {
+	t.Parallel()
+	good, _ := os.ReadFile(captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1)))
+	z, _ := zstd.NewWriter(nil)
+	zeros := bytes.Repeat(z.EncodeAll(make([]byte, 1<<20), nil), 100<<10)
+	for name, start := range map[string][]byte{"x.pcap.zst": good, "x.itch.zst": tradesAt(t, "9h30m")} {
+		out, _ := mustExit(t, 1, archiveDir(t), "verify", tempFile(t, name, slices.Concat(z.EncodeAll(start, nil), zeros)))
+		if !strings.Contains(out, "1 fault") {
+			t.Errorf("%s: %s", name, out)
+		}
+	}
+}
+
+func TestTheResourceFileOfAMacIsNoFault(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Dir(captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 2), control(lineA, 2, 3, moldcast.EndCount)))
+	if err := os.WriteFile(filepath.Join(dir, "._a.pcap"), []byte("\x00\x05\x16\x07\x00\x02\x00\x00Mac OS X        "), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if out, _ := mustExit(t, 0, archiveDir(t), "import", dir); !strings.HasSuffix(out, "complete: 2 messages, 1..2\n") {
 		t.Error(out)
 	}
 }
