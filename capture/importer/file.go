@@ -23,7 +23,7 @@ import (
 const drainTime = 500 * time.Millisecond
 
 // A file is one input. An import reads a capture file (pcap or pcapng) in two passes: the first finds the feeds in it, and the
-// second stores them. So a pipe is first copied to a temporary file.
+// second stores them. Even a trial, which does both at once, reads the beginning twice. So a pipe is first copied to a temporary file.
 // Any other file is open only while it is read, because a folder may have thousands.
 type file struct {
 	File               // the part that the report shows
