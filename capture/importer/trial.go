@@ -14,7 +14,7 @@ import (
 //	survey the beginning   ─►   store the whole file, and survey it meanwhile   ─►   compare the two plans
 //
 // If the whole file needs another plan, for example because a line begins late, it is stored again with that one. So the result is
-// always that of two passes.
+// that of two passes.
 
 const (
 	beginningPackets = 4096 // with messages; heartbeats do not show which lines belong together
@@ -62,6 +62,7 @@ func (im *importer) readOnce(ctx context.Context) (err error) {
 	im.total = uint64(f.size + f.size/beginningShare)
 	im.streams, err = im.firstPass(ctx)
 	if err != nil {
+		found.append(im.report)
 		im.report = found
 		return err
 	}
@@ -73,6 +74,7 @@ func (im *importer) readOnce(ctx context.Context) (err error) {
 	stored := im.report
 	im.report = found
 	if err != nil {
+		im.report.append(stored)
 		return err
 	}
 	isConfirmed := im.endTrial(whole)

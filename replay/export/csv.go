@@ -41,7 +41,7 @@ func (e *csvEncoder) encode(rs *rows) error {
 	for i := range rs.count {
 		for j := range e.file.columns {
 			switch c := &e.file.columns[j]; {
-			case c.cell == word: // A word is a text of our own, which needs no quotes.
+			case c.cell == word || c.cell == uniqueText: // A word is a text of our own, which needs no quotes.
 				out = append(out, rs.text(i, c)...)
 			case c.isText():
 				out = appendQuoted(out, rs.text(i, c))

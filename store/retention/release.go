@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// Release ends one hold of each date and each recording that a user has named. A deletion cannot be undone, so it ends only a
+// Release ends one hold of each date, range and recording that a user has named. A deletion cannot be undone, so it ends only a
 // hold that was placed under that name: the release of a recording never ends the hold of its date, nor the other way round.
 //
 // If any hold of the archive has ever had the reason of the release, the release ends only a hold with that reason. So a command
@@ -25,8 +25,8 @@ func Release(a *store.Archive, s span.Selection, reason, by string) ([]HoldChang
 		return nil, err
 	}
 	var ending []placedHold
-	for _, d := range s.Days {
-		chosen, err := r.chooseForDate(d)
+	for _, days := range namedDays(s.Days) {
+		chosen, err := r.chooseForDates(days)
 		if err != nil {
 			return nil, err
 		}
@@ -98,17 +98,45 @@ func (r *release) where(matches func(placedHold) bool) []placedHold {
 	return slices.DeleteFunc(slices.Clone(r.placed), func(p placedHold) bool { return !matches(p) })
 }
 
-// chooseForDate returns the holds that the release of a date ends.
-func (r *release) chooseForDate(d span.Day) ([]placedHold, error) {
-	name, s := d.Name(), r.selection
-	views := slices.DeleteFunc(slices.Clone(s.Views), func(v *store.View) bool { return !slices.Contains(namesOf(s, v), name) })
-	holds := r.where(func(p placedHold) bool {
-		// The hold of an older archive does not say where it was placed. It may be that of another date if the recording has two.
-		mayBeOfDate := p.Of == "" && slices.Contains(views, p.view) && s.Calendars.OnlyDateOf(p.view.Info()) == d.Date
-		return p.Of == name || mayBeOfDate
-	})
+// namedDays groups the days by the name that has selected them. The dates of ranges count as one name, so that a release ends the
+// holds of only one case.
+func namedDays(days []span.Day) (groups [][]span.Day) {
+	var ofRanges []span.Day
+	for _, d := range days {
+		if d.IsOfRange {
+			ofRanges = append(ofRanges, d)
+		} else {
+			groups = append(groups, []span.Day{d})
+		}
+	}
+	if ofRanges != nil {
+		groups = append(groups, ofRanges)
+	}
+	return groups
+}
+
+// chooseForDates returns the holds that the release of a date or a range ends.
+func (r *release) chooseForDates(days []span.Day) ([]placedHold, error) {
+	var holds []placedHold
+	var views []*store.View
+	s := r.selection
+	for _, d := range days {
+		name := d.Name()
+		ofDate := slices.DeleteFunc(slices.Clone(s.Views), func(v *store.View) bool { return !slices.Contains(namesOf(s, v), name) })
+		views = append(views, ofDate...)
+		holds = append(holds, r.where(func(p placedHold) bool {
+			// The hold of an older archive does not say where it was placed. It may be that of another date if the recording has two.
+			mayBeOfDate := p.Of == "" && slices.Contains(ofDate, p.view) && s.Calendars.OnlyDateOf(p.view.Info()) == d.Date
+			return p.Of == name || mayBeOfDate
+		})...)
+	}
+	first := days[0]
+	name := first.Name()
+	if first.IsOfRange {
+		name += ".." + days[len(days)-1].Date
+	}
 	chosen, err := r.choose(name, holds, views)
-	if errors.Is(err, store.ErrNotOnHold) && (d.HasRecordings || d.IsOfRange) { // The command may be repeated, because its upload has failed.
+	if errors.Is(err, store.ErrNotOnHold) && (first.HasRecordings || first.IsOfRange) { // The command may be repeated, because its upload has failed.
 		return nil, nil
 	}
 	return chosen, err

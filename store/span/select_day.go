@@ -158,8 +158,7 @@ func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 // skipsWeekday reports whether a weekday lies between a date and today.
 func (s *selector) skipsWeekday(day Day) bool {
 	for date := hours.AddDays(day.Date, 1); date < s.calendars.Today(); date = hours.AddDays(date, 1) {
-		t, _ := time.Parse(time.DateOnly, date)
-		if t.Weekday() != time.Saturday && t.Weekday() != time.Sunday {
+		if !hours.IsWeekend(date) {
 			return true
 		}
 	}

@@ -3,6 +3,7 @@ package span
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,12 +15,17 @@ import (
 // session DAY1 of the channel itch, and "itch/DAY1@2" is its second take, which began when the sender restarted its numbers.
 // A selector is one call of Select. Its method add appends a recording to those that the call returns.
 
+// nearRange matches a name that was meant as a month or a range of dates.
+var nearRange = regexp.MustCompile(`(^|/)\d{4}-\d\d?$|\d\.\.|\.\.\d`)
+
 // byName selects the recording with a name, such as "itch/DAY1@2". If there is none, the name may be that of a channel.
 func (s *selector) byName(name string) error {
 	ref, err := s.archive.Find(name)
 	if errors.Is(err, store.ErrNotFound) {
 		if misspelling := hours.Misspelling(name); misspelling != nil {
 			err = fmt.Errorf("%w: %w", store.ErrNotFound, misspelling)
+		} else if nearRange.MatchString(name) {
+			err = fmt.Errorf("%w: %s; want a month such as 2026-12, or a range such as 2026-12-01..2026-12-23", store.ErrNotFound, name)
 		}
 		return s.byChannel(strings.TrimSuffix(name, "/"), err)
 	}

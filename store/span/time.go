@@ -70,7 +70,7 @@ func parseTime(s string) (t Time, ok bool) {
 			t.clock = parsed
 			return t, true
 		}
-		for _, offset := range []string{"Z07:00", "Z0700", "Z07"} { // as pandas, `date` and DuckDB print it
+		for _, offset := range []string{"Z07:00", "Z0700", "Z07", " UTC"} { // as pandas, `date`, DuckDB and R print it
 			if instant, err := time.Parse(time.DateOnly+layout+offset, t.day+clock); err == nil {
 				return Time{text: s, instant: instant}, true
 			}

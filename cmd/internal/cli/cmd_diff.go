@@ -118,7 +118,7 @@ func (c *diffCommand) diffNames(ctx context.Context, here, there site) (compare.
 	return report.Outcome, nil
 }
 
-// compare fails with store.ErrNotFound if neither site has the name.
+// compare fails with store.ErrNotFound for a date only if neither site has it.
 func (c *diffCommand) compare(ctx context.Context, here, there site) (report diffReport, err error) {
 	pairs, err := selectPairs(ctx, c.env, here, there)
 	if errors.Is(err, compare.ErrItself) {
@@ -132,21 +132,28 @@ func (c *diffCommand) compare(ctx context.Context, here, there site) (report dif
 	if err != nil {
 		return report, err
 	}
-	report.DaysHere, err = verify.Days(ctx, here.Archive, c.zone.Now(), here.names)
-	if err != nil {
-		return report, err
-	}
-	c.files.limitDays(report.DaysHere)
 	for _, r := range report.Recordings {
 		c.files.limitSummary(r.Here)
 		c.theirFiles.limitSummary(r.There)
 	}
-	nameThere := slices.Concat(there.names, here.names)[:1] // OTHER if it is given, and else the first name of this site.
-	report.DaysThere, err = verify.Days(ctx, there.Archive, c.zone.Now(), nameThere)
+	err = c.judgeDays(ctx, &report, here, there)
 	return report, err
 }
 
-// selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
+// judgeDays adds the verdicts of the named date at both sites.
+func (c *diffCommand) judgeDays(ctx context.Context, report *diffReport, here, there site) (err error) {
+	report.DaysHere, err = verify.Days(ctx, here.Archive, c.zone.Now(), here.names)
+	if err != nil {
+		return err
+	}
+	c.files.limitDays(report.DaysHere)
+	nameThere := slices.Concat(there.names, here.names)[:1] // OTHER if it is given, and else the first name of this site.
+	report.DaysThere, err = verify.Days(ctx, there.Archive, c.zone.Now(), nameThere)
+	c.theirFiles.limitDays(report.DaysThere)
+	return err
+}
+
+// selectPairs resolves the names at both sites. One site may lack a date, and without OTHER also any other name.
 func selectPairs(ctx context.Context, e *env, ours, theirs site) ([]compare.Pair, error) {
 	for _, s := range []*site{&ours, &theirs} {
 		all, err := s.Load(store.Query{}) // all recordings
@@ -166,10 +173,14 @@ func selectPairs(ctx context.Context, e *env, ours, theirs site) ([]compare.Pair
 		return compare.Pairs(ctx, here, compare.Site{Archive: theirs.Archive, All: theirs.all})
 	}
 	there, errThere := selectSite(e, theirs, hasOther)
-	err := errors.Join(errHere, errThere)
-	isAtOneSite := errors.Is(err, store.ErrNotFound) && (errHere == nil || errThere == nil)
-	if err != nil && (hasOther || !isAtOneSite) {
-		return nil, err
+	for _, err := range []error{errHere, errThere} {
+		mayLack := !hasOther || store.MeansDate(ours.names[0])
+		if err != nil && !(mayLack && errors.Is(err, store.ErrNotFound)) {
+			return nil, err
+		}
+	}
+	if errHere != nil && errThere != nil {
+		return nil, errors.Join(errHere, errThere)
 	}
 	return compare.Pairs(ctx, here, there)
 }
@@ -179,7 +190,7 @@ func selectPairs(ctx context.Context, e *env, ours, theirs site) ([]compare.Pair
 func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
 	selection, err := e.findRecordings(a.Archive, span.Request{Names: a.names})
 	if err != nil {
-		return compare.Site{Archive: a.Archive, All: a.all}, fmt.Errorf("%s: %w", a.Dir(), err)
+		return compare.Site{Archive: a.Archive, All: a.all, IsNamed: isNamed}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
 	all := store.Recordings{Views: a.all}
 	all.Add(selection.Considered.Views...) // A take may have begun since the archive was loaded.

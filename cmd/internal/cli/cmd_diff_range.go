@@ -25,11 +25,17 @@ func (c *diffCommand) diffRange(ctx context.Context, here, there site) (compare.
 	}
 	var all diffReport
 	byDate := map[string]diffReport{}
+	recorded, today := 0, store.Calendars{Now: c.zone.Now()}.Today()
 	for _, date := range dates {
 		r, err := c.compare(ctx, here.on(date), there.on(date))
-		if errors.Is(err, store.ErrNotFound) {
+		if !errors.Is(err, store.ErrNotFound) {
+			recorded++
+		} else if date > today {
 			continue
-		} else if err != nil {
+		} else { // There is nothing to compare, but the verdicts show that both sites lack a trading day.
+			err = c.judgeDays(ctx, &r, here.on(date), there.on(date))
+		}
+		if err != nil {
 			return "", err
 		}
 		byDate[date] = r
@@ -37,15 +43,15 @@ func (c *diffCommand) diffRange(ctx context.Context, here, there site) (compare.
 		all.DaysHere = append(all.DaysHere, r.DaysHere...)
 		all.DaysThere = append(all.DaysThere, r.DaysThere...)
 	}
-	if len(byDate) == 0 {
+	if recorded == 0 {
 		return "", here.NotFound(name)
 	}
-	today := store.Calendars{Now: c.zone.Now()}.Today()
 	dates = slices.DeleteFunc(dates, func(date string) bool { return date > today && byDate[date].Outcome == "" })
 	_ = c.printResult(all, func(w io.Writer) { // Main reports a failed write.
 		const titles = "OUTCOME\tRECORDINGS\tEQUAL\tDIFFERENT\tONLY HERE\tONLY THERE\tVERDICT HERE\tVERDICT THERE"
 		rangeDates(dates).print(w, titles, func(date string) []any { return byDate[date].cells() })
-		term.Fprintf(w, "\n%s: %s with a recording; name one date to see its details\n", all.Outcome, term.Count(len(byDate), "date"))
+		term.Fprintf(w, "\n%s: %s with a recording; the worst verdict is %s; name one date to see its details\n",
+			all.Outcome, term.Count(recorded, "date"), worstOf(slices.Concat(all.DaysHere, all.DaysThere)).Verdict)
 	})
 	return all.Outcome, nil
 }

@@ -100,6 +100,6 @@ func (e *env) printExported(w io.Writer, x *evidence.Exported, selection span.Se
 	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
 	term.Fprintln(w, "   ", strings.Join(words, " "))
 	if slices.ContainsFunc(selection.Days, func(d span.Day) bool { return d.Channel == "" }) {
-		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
+		term.Fprintln(w, "With each date in place of the names, it also checks that no recording of that day is left out.")
 	}
 }

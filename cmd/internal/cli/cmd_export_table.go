@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/replay/inspect"
@@ -280,8 +279,19 @@ func warnTable(e *env, r export.TableReport) {
 	if r.WrongTimes > 0 {
 		e.remarkf("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
 	}
-	if c := r.Checks; c != (book.Checks{}) {
-		e.remarkf("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
-			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
+	var found []string
+	for _, c := range []struct {
+		count uint64
+		what  string
+	}{
+		{r.Checks.BadOrders, "unknown or wrong order"}, {r.Checks.Crossed, "crossed book"},
+		{r.Checks.Malformed, "malformed message"}, {r.Checks.UnknownTypes, "unknown message"},
+	} {
+		if c.count > 0 {
+			found = append(found, term.Count(c.count, c.what))
+		}
+	}
+	if found != nil {
+		e.remarkf("%s: the checks have found %s", r.Recording, strings.Join(found, ", "))
 	}
 }

@@ -81,7 +81,7 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 		return err
 	}
 	if len(c.dates) > 0 && !c.Yes {
-		return usagef("%s has %s, and nothing is deleted yet; list them with --dry-run, or confirm with --yes", name, term.Count(len(d.Refs), "recording"))
+		return usagef("%s has %s, and nothing is deleted yet; add --dry-run to list them, or --yes to confirm", name, term.Count(len(d.Refs), "recording"))
 	}
 	var names []string
 	for _, ref := range d.Refs {

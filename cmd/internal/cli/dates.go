@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
@@ -35,9 +36,9 @@ func (dates rangeDates) print(w io.Writer, titles string, cellsOf func(date stri
 	if len(dates) == 0 {
 		return
 	}
-	t := term.NewTable(w, "DATE\t"+titles)
+	t := term.NewTable(w, "DATE\tDAY\t"+titles)
 	for _, date := range dates {
-		t.Row(slices.Concat([]any{date}, cellsOf(date))...)
+		t.Row(slices.Concat([]any{date, hours.WeekdayOf(date).String()[:3]}, cellsOf(date))...)
 	}
 	t.Flush()
 }

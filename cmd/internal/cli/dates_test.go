@@ -36,7 +36,7 @@ func weekArchive(t *testing.T) string {
 // wantRows checks that the lines which begin with a date match the patterns.
 func wantRows(t *testing.T, out string, patterns ...string) {
 	t.Helper()
-	rows := regexp.MustCompile(`(?m)^2016-\d\d-\d\d +(.*)`).FindAllStringSubmatch(out, -1)
+	rows := regexp.MustCompile(`(?m)^2016-\d\d-\d\d +[A-Z]\w\w +(.*)`).FindAllStringSubmatch(out, -1)
 	matches := func(row []string, pattern string) bool { return regexp.MustCompile("^" + pattern).MatchString(row[1]) }
 	if !slices.EqualFunc(rows, patterns, matches) {
 		t.Errorf("want the rows %q:\n%s", patterns, out)
@@ -56,6 +56,7 @@ func TestARangeHasOneRowForEachDate(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"2016-09-16..2016-09-13": "want the earlier date first", "09/10/2016": "write 2016-09-10 or 2016-10-09", "2016-09-01..2016-09-31": "no such date",
+		"2016-09-01..15": "or a range such as",
 	} {
 		if _, errs := mustExit(t, 1, ar, "verify", name); !strings.Contains(errs, want) {
 			t.Errorf("%s: %s", name, errs)
@@ -63,8 +64,13 @@ func TestARangeHasOneRowForEachDate(t *testing.T) {
 	}
 
 	whole := importWithHours(t, slices.Concat(tradingDay("TUE", 0), tradingDay("WED", 1), tradingDay("THU", 2))...)
-	out, _ := mustExit(t, 1, ar, "diff", theWeek, "--with", whole)
-	wantRows(t, out, `same +1 +140 +0 +0 +0 `, `\S+ +1 +139 +0 +0 +1 `, `\S+ +1 +0 +0 +0 +140 `, `\S+ +1 +0 +0 +140 +0 `)
+	for _, names := range [][]string{{theWeek}, {"c/" + theWeek, "c/" + theWeek}} {
+		out, _ := mustExit(t, 1, ar, append([]string{"diff", "--with", whole}, names...)...)
+		wantRows(t, out, `same +1 +140 +0 +0 +0 `, `\S+ +1 +139 +0 +0 +1 `, `\S+ +1 +0 +0 +0 +140 `, `\S+ +1 +0 +0 +140 +0 `)
+	}
+
+	out, _ := mustExit(t, 0, ar, "diff", theWeek, "--with", weekArchive(t))
+	wantRows(t, out, "same", "same", "-.* incomplete +incomplete", "same")
 
 	out, errs := mustExit(t, 0, ar, "repair", theWeek, "--from", whole)
 	wantRows(t, out+errs, "complete", "complete", "complete", "complete")
@@ -111,7 +117,10 @@ func TestPruneOfARangeDeletesAllOrNothing(t *testing.T) {
 	wantRows(t, out, `1 +"case 17"`, `0 +"case 17"`)
 	mustExit(t, 1, ar, "prune", firstTwo, "--reason", "old", "--yes")
 	wantSessions("TUE WED FRI")
-	mustExit(t, 0, ar, "release", "2016-09-14.."+thursday, "--reason", "closed")
+	mustExit(t, 0, ar, "hold", "2016-09-16", "--reason", "case 18")
+	mustExit(t, 1, ar, "release", "2016-09", "--reason", "closed") // It does not say which case is closed.
+	out, _ = mustExit(t, 0, ar, "release", theWeek, "--reason", "case 17")
+	wantRows(t, out, "1 +- +-", `1 +- +"case 17"`, `0 +- +"case 17"`, `1 +"case 18" +-`)
 	mustExit(t, 0, ar, "prune", firstTwo, "--reason", "old", "--yes")
 	wantSessions("FRI")
 
@@ -134,5 +143,17 @@ func TestDiffComparesTwoFiles(t *testing.T) {
 		if (code == 0) != (want == "same") || !strings.Contains(out, want) || !strings.Contains(out, "b.pcap") {
 			t.Errorf("want %s: %d %s%s", want, code, out, errs)
 		}
+	}
+}
+
+func TestWithoutHoursAnAbsentDateIsNeverComplete(t *testing.T) {
+	t.Parallel()
+	ar := archiveDir(t)
+	mustExit(t, 0, ar, "import", captureFile(t, "x.pcap", slices.Concat(tradingDay("TUE", 0), tradingDay("THU", 2))...), "--channel", "c")
+	if out, _ := mustExit(t, 1, ar, "verify", tuesday+".."+thursday, "--strict"); !strings.Contains(out, "\nintact: ") {
+		t.Error(out)
+	}
+	if _, errs := mustExit(t, 0, ar, "export", tuesday+".."+thursday, "-o", filepath.Join(t.TempDir(), "x.pcap")); !strings.Contains(errs, "holidays: c/2016-09-14\n") {
+		t.Error(errs)
 	}
 }

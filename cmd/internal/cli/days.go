@@ -83,7 +83,9 @@ func adviseOnDays(w io.Writer, days []*verify.Day, archiveFlags string) {
 	}
 	// Without trading hours, it is unknown whether a date without a recording was a holiday.
 	isAbsentWithoutHours := func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }
-	if i := slices.IndexFunc(days, isAbsentWithoutHours); i >= 0 {
+	if i := slices.IndexFunc(days, isAbsentWithoutHours); i >= 0 && days[0].Date != days[len(days)-1].Date {
+		term.Fprintf(w, "next: give %s the keys hours and holidays, which say on which dates it must have a recording\n", days[i].Base)
+	} else if i >= 0 {
 		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT%s`\n"
 		term.Fprintf(w, advice, days[i].Base, days[i].Date, archiveFlags)
 	}

@@ -161,3 +161,24 @@ func TestTheResourceFileOfAMacIsNoFault(t *testing.T) {
 		t.Error(out)
 	}
 }
+
+// Within the first 2 ms of a second, nanoseconds could also be microseconds.
+func TestNanosecondsUnderTheMagicOfMicrosecondsGiveNoWrongTime(t *testing.T) {
+	t.Parallel()
+	for early, want := range map[int]string{1: "20:50:31.500000040 (UTC)", 50: "the times are in nanoseconds: change the magic"} {
+		var ds []dgram
+		for q := 1; q <= early+39; q++ {
+			at := moldcast.Stamp(q)
+			if q > early {
+				at += second / 2
+			}
+			ds = append(ds, dataTo(lineA, at, q, 1))
+		}
+		content, _ := os.ReadFile(captureFile(t, "x.pcap", ds...))
+		binary.LittleEndian.PutUint32(content, 0xa1b2c3d4)
+		code, out, errs := runCLI(t, archiveDir(t), "show", tempFile(t, "x.pcap", content))
+		if (code == 0) != (early == 1) || !strings.Contains(out+errs, want) {
+			t.Errorf("want %s: %d %s%s", want, code, out, errs)
+		}
+	}
+}

@@ -100,6 +100,10 @@ func (c *holdCommand) change(ctx context.Context, a *store.Archive, names []stri
 	if err != nil {
 		return err
 	}
+	before, err := a.DateHolds()
+	if err != nil {
+		return err
+	}
 	apply := retention.Hold
 	if c.isRelease {
 		apply = retention.Release
@@ -118,20 +122,21 @@ func (c *holdCommand) change(ctx context.Context, a *store.Archive, names []stri
 	}
 	err = forEach(ctx, c.env, views, func(v *store.View) error { return c.finishChange(ctx, changes[slices.Index(views, v)]) })
 	if len(c.dates) > 0 && !c.json {
-		err = errors.Join(err, c.printDates(a, selection))
+		err = errors.Join(err, c.printDates(a, selection, before))
 	}
 	return cmp.Or(err, emptyErr)
 }
 
-// printDates writes what protects each date of a range now.
-func (c *holdCommand) printDates(a *store.Archive, s span.Selection) error {
+// printDates writes what protects each date of a range now, and which of the holds that were there before have ended.
+func (c *holdCommand) printDates(a *store.Archive, s span.Selection, before []store.DateHold) error {
 	placed, err := a.DateHolds()
 	if err != nil {
 		return err
 	}
-	c.dates.print(c.stdout, "RECORDINGS\tON HOLD FOR", func(date string) []any {
+	c.dates.print(c.stdout, "RECORDINGS\tON HOLD FOR\tRELEASED FROM", func(date string) []any {
 		name := s.Days[slices.IndexFunc(s.Days, func(d span.Day) bool { return d.Date == date })].Name()
 		holds, refs := holdsOn(date, placed), s.RefsOn(date)
+		ended := slices.DeleteFunc(holdsOn(date, before), holds.Has)
 		var pruned string
 		for _, ref := range refs {
 			info := s.Considered.View(ref).Info()
@@ -139,7 +144,7 @@ func (c *holdCommand) printDates(a *store.Archive, s span.Selection) error {
 			pruned += describePruned(info)
 		}
 		text := holds.Describe(name)
-		return []any{len(refs), cmp.Or(text, "-") + pruned}
+		return []any{len(refs), cmp.Or(text, "-") + pruned, cmp.Or(ended.Describe(name), "-")}
 	})
 	return nil
 }

@@ -216,7 +216,6 @@ func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (
 	}
 	isLong := needed >= longRead
 	job.isTemporary = true
-	job.skipsLastSeal = !job.showsStorage
 	a, names, err := e.importInto(ctx, dir, job)
 	if errors.Is(err, store.ErrDiskFull) {
 		return nil, nil, fmt.Errorf("%w; %s", err, otherFolder)
@@ -233,8 +232,7 @@ type fileImport struct {
 	files   []string
 	framing feed.Framing // nil detects it
 
-	isTemporary   bool // see store.Options.Temporary
-	skipsLastSeal bool
+	isTemporary bool // see store.Options.Temporary
 }
 
 // importInto imports files into a new archive in dir. It returns that archive, open for reading, and the names of its
@@ -300,7 +298,7 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 		cfg.Discard = func() error { return os.RemoveAll(dir) }
 	}
 	cfg.Seal = func(a *store.Archive, _ []store.Ref) error {
-		if job.skipsLastSeal {
+		if job.isTemporary && !job.showsStorage { // Nobody would see the segments.
 			return nil
 		}
 		return a.Seal(ctx, nil)

@@ -113,6 +113,9 @@ func OfDays(days []*verify.Day) (text string) {
 	channels := map[string][]string{} // by the label of their fault
 	for _, d := range days {
 		label := absenceTexts[d.Absence]
+		if isRange := days[0].Date != days[len(days)-1].Date; isRange && d.Absence == verify.Closed { // Each month has weekends.
+			label = ""
+		}
 		if len(d.UnusedLines) > 0 { // A line that has delivered nothing may be that of a unit, a separately numbered part of the feed.
 			label = labelUnits
 		} else if d.MayHaveLostHours {

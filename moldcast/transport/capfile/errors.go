@@ -10,6 +10,7 @@ var (
 	ErrFormat     = errors.New("neither pcap nor pcapng")
 	ErrTruncated  = errors.New("the file ends inside a record")
 	ErrZeros      = errors.New("the file has zeros in place of a record")
+	ErrTimeUnit   = errors.New("the header says microseconds, but the times are in nanoseconds")
 	ErrLength     = errors.New("invalid length")
 	ErrBlock      = errors.New("invalid block")
 	ErrVersion    = errors.New("unknown format version")

@@ -41,11 +41,12 @@ const (
 // original or the snap length. pcapgo also allocates whatever the snap length claims,
 // and cuts the link type to 8 bits.
 type pcapReader struct {
-	order order
-	unit  int64 // nanoseconds in one unit of the fraction
-	link  uint32
-	num   int64            // the number of the last frame
-	notes *dissect.Decoder // counts the corrected times for the user
+	order        order
+	unit         int64 // nanoseconds in one unit of the fraction
+	oddFractions int   // of the last records, in succession
+	link         uint32
+	num          int64            // the number of the last frame
+	notes        *dissect.Decoder // counts the corrected times for the user
 }
 
 // newPcap reads the file header. frames is the number of frames in earlier files of the same input, from which the
@@ -80,13 +81,21 @@ func newPcap(s *input, n *dissect.Decoder, frames int64) (*pcapReader, error) {
 // maxFraction is the largest fraction of a second, in ns, that a writer's failure to carry it over explains.
 const maxFraction = 2e9 - 1
 
+// maxOddFractions is the number of successive records in nanoseconds that damage does not explain.
+const maxOddFractions = 16
+
+// looksLikeNanos reports whether a fraction is impossible in the unit of the file, but possible in nanoseconds.
+func (p *pcapReader) looksLikeNanos(fraction int64) bool {
+	return fraction*p.unit > maxFraction && fraction < 1e9
+}
+
 // hasNanoseconds reports whether most of the next records have fractions that can only be nanoseconds. Some programs write those
 // under the magic of microseconds.
 func (p *pcapReader) hasNanoseconds(s *input) bool {
 	b, _ := s.peek(bufferSize) // The records report an error.
 	votes := 0
 	for ; len(b) >= pcapRecord && !isFileHeader(b) && !isZeros(b); b = b[min(len(b), pcapRecord+int(p.order.u32(b[8:]))):] {
-		if fraction := int64(p.order.u32(b[4:])); fraction*p.unit > maxFraction && fraction < 1e9 {
+		if p.looksLikeNanos(int64(p.order.u32(b[4:]))) {
 			votes++
 		} else {
 			votes--
@@ -123,6 +132,14 @@ func (p *pcapReader) next(s *input, f *dissect.Frame) error {
 	b, err := s.peek(pcapRecord + int(n))
 	if err != nil {
 		return truncated(s.pos, p.num, err, fmt.Sprintf("%d of %d bytes are present", len(b)-pcapRecord, n))
+	}
+	if p.looksLikeNanos(fraction / p.unit) {
+		p.oddFractions++
+	} else {
+		p.oddFractions = 0
+	}
+	if p.oddFractions == maxOddFractions { // The earlier times are wrong then, and it is too late to change them.
+		return &FormatError{Pos: s.pos, Frame: p.num, Err: ErrTimeUnit, Detail: "change the magic number in its first 4 bytes to 0xa1b23c4d"}
 	}
 	if fraction > maxFraction { // Any time would be a guess, so the frame counts as one without a time.
 		seconds = 0

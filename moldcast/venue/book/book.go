@@ -160,7 +160,7 @@ type Detail uint8
 // The details, from the highest to the lowest.
 const (
 	AllLevels  Detail = iota
-	OnlyOrders        // Trades and faults are right, but the levels of a feed with orders are not kept up.
+	OnlyOrders        // Trades and wrong orders are found, but the levels of a feed with orders are not kept up.
 	OnlyTrades        // Queue drops all other changes. A trade has its symbol, time, ID and kind, but may lack its price.
 )
 

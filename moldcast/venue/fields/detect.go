@@ -1,6 +1,7 @@
 package fields
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -65,8 +66,13 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 
 // tableOf returns the version of a feed's table that was in use when the venue sent the sample.
 func tableOf(f moldcast.Feed, sample []moldcast.Piece) *Protocol {
-	isOld := func(p moldcast.Piece) bool { return p.Header.Sent.IsSet() && p.Header.Sent < xdpUntil }
-	if f.Name == feed.NYSEName && slices.ContainsFunc(sample, isOld) {
+	votes := 0 // for an old table; one wrong time must not decide
+	for _, p := range sample {
+		if p.Header.Sent.IsSet() {
+			votes += cmp.Compare(xdpUntil, p.Header.Sent)
+		}
+	}
+	if f.Name == feed.NYSEName && votes > 0 {
 		return XDP
 	}
 	return tables[f.Name]

@@ -55,3 +55,14 @@ func Misspelling(text string) error {
 	}
 	return nil
 }
+
+// WeekdayOf returns the weekday of a date in the form YYYY-MM-DD.
+func WeekdayOf(date string) time.Weekday {
+	midnight, _ := time.Parse(time.DateOnly, date)
+	return midnight.Weekday()
+}
+
+// IsWeekend reports whether a date in the form YYYY-MM-DD is a Saturday or a Sunday.
+func IsWeekend(date string) bool {
+	return WeekdayOf(date) == time.Saturday || WeekdayOf(date) == time.Sunday
+}
