@@ -137,14 +137,14 @@ func (c *holdCommand) printDates(a *store.Archive, s span.Selection, before []st
 		name := s.Days[slices.IndexFunc(s.Days, func(d span.Day) bool { return d.Date == date })].Name()
 		holds, refs := holdsOn(date, placed), s.RefsOn(date)
 		ended := slices.DeleteFunc(holdsOn(date, before), holds.Has)
-		var pruned string
+		var pruned strings.Builder
 		for _, ref := range refs {
 			info := s.Considered.View(ref).Info()
 			holds = holds.With(info.Holds...)
-			pruned += describePruned(info)
+			pruned.WriteString(describePruned(info))
 		}
 		text := holds.Describe(name)
-		return []any{len(refs), cmp.Or(text, "-") + pruned, cmp.Or(ended.Describe(name), "-")}
+		return []any{len(refs), cmp.Or(text, "-") + pruned.String(), cmp.Or(ended.Describe(name), "-")}
 	})
 	return nil
 }

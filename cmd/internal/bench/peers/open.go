@@ -36,7 +36,7 @@ func (s *benchmark) open() {
 	s.notef("The pcap of a day has %s in %s.", term.Count(s.dayLength/2, "packet"), term.Bytes(uint64(diskBytes(dayCapture))))
 	for _, job := range []openJob{
 		{figure: "`import`", wait: timeImport},
-		{figure: "`verify`", wait: timeVerify, limit: 5},
+		{figure: "`verify`", wait: timeVerify, limit: 3},
 		{figure: "the first line of `cat`", wait: timeFirstLine, limit: 2},
 		{figure: "the first page of `console`", wait: timeFirstPage},
 	} {
