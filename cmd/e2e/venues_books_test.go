@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/csv"
 	"encoding/json"
@@ -339,6 +340,10 @@ func TestCorpusOfCboeEqualsANaiveBuilder(t *testing.T) {
 	Run(t, dir, 0, "import", file, "--channel", "bzx")
 	events := pitchEvents(t, storedMessages(t, dir), time.Date(2014, 7, 24, 0, 0, 0, 0, flowtest.NewYork))
 	market := flowtest.MarketOf(events)
+	for i, trade := range market.Trades {
+		id := fmt.Sprintf("%09s", strconv.FormatUint(trade.ID, 36))
+		market.Trades[i].Kind = cmp.Or(map[byte]string{'c': "auction", 'm': "auction", 'p': "auction", 'r': "routed"}[id[0]], trade.Kind)
+	}
 	wantTrades(t, dir, market.Trades)
 	nameless := len(tradesWhere(market.Trades, func(trade flowtest.Trade) bool { return trade.Symbol == "#?" }))
 	_, notes, _ := outputs(t, dir, "export", "latest", "--what", "bars", "--symbol", "AAPL", "-o", "-")

@@ -78,6 +78,8 @@ func (v *venue) specMessage(typ uint16, body []byte) []byte {
 		return fields(be, byte('O'), typ, body)
 	case "b3-umdf":
 		return fields(le, n+12, uint16(0xeb50), n, typ, uint16(2), uint16(9), body)
+	case "euronext-optiq":
+		return fields(le, n+10, n, typ, uint16(0), uint16(325), body)
 	case "lse-mitch":
 		return fields(le, byte(n+2), byte(typ), body)
 	case "acme":
