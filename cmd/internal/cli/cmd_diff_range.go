@@ -50,8 +50,11 @@ func (c *diffCommand) diffRange(ctx context.Context, here, there site) (compare.
 	_ = c.printResult(all, func(w io.Writer) { // Main reports a failed write.
 		const titles = "OUTCOME\tRECORDINGS\tEQUAL\tDIFFERENT\tONLY HERE\tONLY THERE\tVERDICT HERE\tVERDICT THERE"
 		rangeDates(dates).print(w, titles, func(date string) []any { return byDate[date].cells() })
-		term.Fprintf(w, "\n%s: %s with a recording; the worst verdict is %s; name one date to see its details\n",
-			all.Outcome, term.Count(recorded, "date"), worstOf(slices.Concat(all.DaysHere, all.DaysThere)).Verdict)
+		summary := term.Count(recorded, "date") + " with a recording"
+		if worst := worstOf(slices.Concat(all.DaysHere, all.DaysThere)).Verdict; worst.IsWorseThan(store.Intact) {
+			summary += "; a date is " + string(worst)
+		}
+		term.Fprintf(w, "\n%s: %s; name one date to see its details\n", all.Outcome, summary)
 	})
 	return all.Outcome, nil
 }

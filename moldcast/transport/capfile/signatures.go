@@ -7,7 +7,7 @@ import (
 )
 
 // signatures has, by the name of a framing, what its datagrams have beyond the checks of their parser. These framings check too
-// little to tell their venue from others. Each function gets a datagram that was parsed.
+// little to distinguish their venue. Each function gets a datagram that was parsed.
 var signatures = map[string]func(datagram []byte) bool{
 	"opra":           hasOPRAHeader,
 	"miax-mach":      hasMACHHeader,
