@@ -90,7 +90,7 @@ func (s *scanner) add(p *dissect.Packet) {
 		f.days[midnight] = true
 		s.today = midnight
 	}
-	// Bring the destination of p to recent[0]: from recent[1] if it is there, and else from the map.
+	// Move the destination of p to recent[0]: from recent[1] if it is there, and else from the map.
 	if p.Dst != s.recent[0].dst {
 		s.recent[0], s.recent[1] = s.recent[1], s.recent[0]
 	}

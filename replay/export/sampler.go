@@ -82,7 +82,7 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 }
 
 // queueUntilNext applies the ordinary messages below end that precede the next sample, unless they may be late for an
-// earlier one. Those need no look at their books.
+// earlier one. Those change no sample and open no book, so beforeChange need not see them.
 func (s *sampler) queueUntilNext(r *books.Reader, end moldcast.Seq) {
 	if s.newest < r.Clock {
 		s.books.Before = func(*book.Book) {}
