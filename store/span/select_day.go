@@ -2,10 +2,13 @@ package span
 
 import (
 	"cmp"
+	"fmt"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
@@ -45,6 +48,23 @@ func (day Day) Name() string { return path.Join(day.Channel, day.Date) }
 // MayLack reports whether a recording that its node has not uploaded yet may have a part of the day.
 func (day Day) MayLack(a store.Awaited) bool {
 	return a.Ref.MayBeIn(day.Channel) && max(a.Times.From, day.period.From) <= min(a.Times.To, day.period.To)
+}
+
+// CheckWeekdays fails if a past weekday of a range has no recording, and no trading hours say whether it was a holiday. Such a
+// date fails if it is named alone, so it must not pass among others.
+func (s Selection) CheckWeekdays() error {
+	var empty []string
+	for _, day := range s.Days {
+		hasHours := slices.ContainsFunc(s.Calendars.Channels(day.Channel), func(c string) bool { return s.Calendars.Of(c).On(day.Date).IsSet() })
+		if day.IsOfRange && day.IsOver && !day.HasRecordings && !hasHours && !hours.IsWeekend(day.Date) {
+			empty = append(empty, day.Name())
+		}
+	}
+	if empty == nil {
+		return nil
+	}
+	return fmt.Errorf("these weekdays have no recording: %s; if they were holidays, set the keys hours and holidays, or leave them out of the range",
+		brief.List(empty, 5, ", "))
 }
 
 // addDays is addDay for some ascending dates. A range often reaches beyond today, as this month does, and those dates are left

@@ -190,6 +190,7 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 // the typed times are at the venues.
 func (e *env) noteSelected(names []string, selection span.Selection) {
 	e.dates = rangeDatesOf(selection)
+	e.errWeekdays = selection.CheckWeekdays()
 	e.noteZonesOfSelection(selection)
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	for _, ref := range selection.Refs() {

@@ -106,7 +106,8 @@ type env struct {
 	log      *slog.Logger
 	flushLog func()
 
-	dates rangeDates // of the last selection of recordings
+	dates       rangeDates // of the last selection of recordings
+	errWeekdays error      // its CheckWeekdays, for a command that keeps only its spans
 
 	results []any // the JSON list that collectResults builds, or nil
 

@@ -79,7 +79,10 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	}
 	exported.CompareHours(judged.Days, e.zone.Now())                                           // This adds to exported.Notes and exported.Problems.
 	_ = e.printResult(exported, func(w io.Writer) { e.printExported(w, exported, selection) }) // Main reports a failed write.
-	return e.reportProblems(ctx, exported.Notes, exported.Problems)
+	if err := e.reportProblems(ctx, exported.Notes, exported.Problems); err != nil {
+		return err
+	}
+	return selection.CheckWeekdays()
 }
 
 func (e *env) printExported(w io.Writer, x *evidence.Exported, selection span.Selection) {

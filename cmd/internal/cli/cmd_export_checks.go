@@ -4,13 +4,10 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"path"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/explain"
-	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
@@ -51,12 +48,11 @@ func (c *exportCommand) checkDays(ctx context.Context, names []string, spans []s
 	if c.FromSeq != 0 || c.ToSeq != 0 { // The user wants these numbers, and not the date.
 		return nil
 	}
+	if c.errWeekdays != nil && !c.AllowHoles {
+		return fmt.Errorf("%w; --allow-holes writes what there is", c.errWeekdays)
+	}
 	days, err := verify.Days(ctx, spans[0].View.Archive(), c.zone.Now(), names)
-	var mayBeHolidays []string
 	for _, d := range days {
-		if len(c.dates) > 0 && d.Absence == verify.Unknown && !hours.IsWeekend(d.Date) {
-			mayBeHolidays = append(mayBeHolidays, path.Join(d.Channel, d.Date))
-		}
 		ofDate := slices.DeleteFunc(slices.Clone(spans), func(s span.Span) bool { return s.Day.Date != d.Date })
 		if len(ofDate) == 0 { // No channel has a recording on this date of a range, so all of it counts.
 			ofDate = []span.Span{{}}
@@ -68,9 +64,6 @@ func (c *exportCommand) checkDays(ctx context.Context, names []string, spans []s
 		if c.AllowHoles && d.Verdict.IsWorseThan(store.Intact) || c.Partition && d.IsStoredTwice {
 			c.notef("note: %s; export it again after a repair", explain.DayLine(d, c.zone.Location))
 		}
-	}
-	if mayBeHolidays != nil {
-		c.notef("note: these weekdays have no recording, and no key hours says whether they were holidays: %s", term.Some(mayBeHolidays))
 	}
 	return err
 }

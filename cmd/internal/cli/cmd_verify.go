@@ -173,7 +173,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		return errors.New("--strict: yesterday means an older day, because a later weekday has no recording; " +
 			"give each channel its hours and holidays, or name the date")
 	}
-	return nil
+	return selection.CheckWeekdays()
 }
 
 // spansToHash returns the messages that --hash covers. They are those that export selects for the same names and numbers,

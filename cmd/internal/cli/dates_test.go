@@ -146,14 +146,18 @@ func TestDiffComparesTwoFiles(t *testing.T) {
 	}
 }
 
-func TestWithoutHoursAnAbsentDateIsNeverComplete(t *testing.T) {
+func TestWithoutHoursAnEmptyWeekdayFailsItsRange(t *testing.T) {
 	t.Parallel()
-	ar := archiveDir(t)
-	mustExit(t, 0, ar, "import", captureFile(t, "x.pcap", slices.Concat(tradingDay("TUE", 0), tradingDay("THU", 2))...), "--channel", "c")
-	if out, _ := mustExit(t, 1, ar, "verify", tuesday+".."+thursday, "--strict"); !strings.Contains(out, "\nintact: ") {
-		t.Error(out)
+	ar, file := archiveDir(t), filepath.Join(t.TempDir(), "x.pcap")
+	mustExit(t, 0, ar, "import", captureFile(t, "x.pcap", slices.Concat(tradingDay("WED", 1), tradingDay("FRI", 3), tradingDay("MON", 6))...))
+	const lacksThursday, hasWeekend = "2016-09-14..2016-09-16", "2016-09-16..2016-09-19"
+	for _, args := range [][]string{{"verify", lacksThursday}, {"export", lacksThursday, "-o", file}} {
+		if _, errs := mustExit(t, 1, ar, args...); !strings.Contains(errs, "no recording: "+thursday+";") {
+			t.Error(errs)
+		}
 	}
-	if _, errs := mustExit(t, 0, ar, "export", tuesday+".."+thursday, "-o", filepath.Join(t.TempDir(), "x.pcap")); !strings.Contains(errs, "holidays: c/2016-09-14\n") {
-		t.Error(errs)
+	mustExit(t, 0, ar, "export", hasWeekend, "-o", file)
+	if out, _ := mustExit(t, 0, ar, "verify", hasWeekend); !strings.Contains(out, "\nintact: ") { // The venue may trade on Saturdays.
+		t.Error(out)
 	}
 }
